@@ -25,6 +25,7 @@ from dynomite_mp.backup.manifest import (
 )
 from dynomite_mp.backup.progress import Progress, now_ms, time_text
 from dynomite_mp.backup.rdb_file import decompressed, read_batches
+from dynomite_mp.backup.restore_marker import Markers
 from dynomite_mp.errors import BackupError, StoreError
 
 ABANDONED_MS: Final = 86_400_000
@@ -223,6 +224,15 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
             progress.note(f"{manifest.name} cannot be restored completely, and does not count as kept: {error.detail}")
 
 
+def _is_being_restored(location: Location, listed: Listed, progress: Progress) -> bool:
+    if folder := listed.manifest and Markers(location).folder_of(listed.manifest):
+        progress.note(
+            f"{listed.name} is kept, because a restore of it has not finished; if that restore was given up, delete"
+            f" {location.url}/{folder}"
+        )
+    return bool(folder)
+
+
 def prune(
     location: Location, keep: int, progress: Progress, *, is_dry_run: bool,
     confirm: Callable[[str], None] = lambda _step: None,
@@ -246,10 +256,11 @@ def prune(
             idle_ms = max(location_ms() - max((stored.modified_ms for stored in objects), default=0), 0)
             if one.manifest and idle_ms < one.manifest.follow_interval_s * RECORDING_INTERVALS * 1000:
                 progress.note(f"{one.name} is kept, because its change log is still being recorded")
-            elif one.manifest or idle_ms > ABANDONED_MS:
+            elif (one.manifest or idle_ms > ABANDONED_MS) and not _is_being_restored(location, one, progress):
                 doomed.append((one, [stored.path for stored in objects]))
     if doomed and not is_dry_run:
         confirm(f"delete {len(doomed)} of the {len(listed)} backups in {location.url}")
+        doomed = [pair for pair in doomed if not _is_being_restored(location, pair[0], progress)]  # begun meanwhile
     progress.begin("deleting", sum(len(paths) for _, paths in doomed), "files")
     for one, paths in [] if is_dry_run else reversed(doomed):
         if one.manifest:

@@ -1,13 +1,14 @@
 """Compares keys in the cluster with those of a backup, a file or a running source, by value and expiry."""
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.backup import values
+from dynomite_mp.backup.libraries import library_name
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch
-from dynomite_mp.backup.target import Target
+from dynomite_mp.backup.target import RedisTarget, Target
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
@@ -51,6 +52,13 @@ class Comparison:
         self.compared += len(expected)
         for entry, how in differing:
             self.differences.add_key(entry.database, entry.key, how)
+
+    def check_libraries(self, codes: Iterable[bytes]) -> None:
+        """Of several libraries with one name, the last counts, because it replaces the others when they are loaded."""
+        expected = {library_name(code): code for code in codes}
+        if expected and isinstance(self._target, RedisTarget):
+            for code in sorted(set(expected.values()).difference(self._target.libraries())):
+                self.differences.add(f"function library {code.splitlines()[0][:100]!r}: it is missing or differs")
 
     def _how(self, expected: RdbEntry, actual: RdbEntry, now: int) -> str:
         if not actual.dump:

@@ -90,7 +90,7 @@ class Importer:
             compares = self._loader.needs_comparison() or (
                 self._loader.is_resumed and (self._options.replaces or self._lacks_keys())
             )
-            return self._loader.outcome(self._verify() if compares else None)
+            return self._loader.outcome(self._verify() if compares or self._was_flushed() else None)
         finally:
             for source in self._sources:
                 source.server.connection.close()
@@ -292,13 +292,23 @@ class Importer:
                     return True
         return False
 
+    def _was_flushed(self) -> bool:
+        """Return whether the cluster has lost half of a sample of the snapshot's keys that the source still has.
+
+        A single key shows nothing: a busy source may have deleted it, and created it again after the cut-over.
+        """
+        for database, keys, missing in self._loader.lost_keys():
+            gone = {entry.key for source in self._sources for entry in self._absent(source, database, keys)}
+            if (lost := set(missing) - gone) and 2 * len(lost) >= len(keys) - len(gone):
+                self._progress.note("keys that were written are gone, as after a FLUSHALL, so all keys are compared")
+                return True
+        return False
+
     def _verify(self) -> Comparison:
         comparison = self._comparison()
         for source, batch in self._expected("verifying", None if self._options.merges else self._cluster_keys):
             comparison.check(batch, functools.partial(self._fetch, source))
-        if self._options.selects_all:
-            for code in sorted(set(self._libraries()).difference(self._target.libraries())):
-                comparison.differences.add(f"function library {code.splitlines()[0][:100]!r}: it is missing or differs")
+        comparison.check_libraries(self._libraries())
         return comparison
 
     def _run_id(self, source: Source) -> str | None:

@@ -8,9 +8,7 @@ cluster is deleted or overwritten before a rehearsal has shown that every key ca
 
 import functools
 import glob
-import heapq
 import itertools
-import math
 import re
 import time
 from collections import Counter, deque
@@ -26,13 +24,14 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
 from dynomite_mp.backup.rehearsal import Rehearsal
+from dynomite_mp.backup.sample import Sample, most_lasting
+from dynomite_mp.backup.servers import fetched
 from dynomite_mp.backup.target import Tally, Target, without_expired
 from dynomite_mp.errors import BackupError
 from dynomite_mp.protocol.redis import patterns
 from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
 CHECKPOINT_S: Final = 0.5
-SAMPLED_KEYS: Final = 16
 AOF_BASE: Final = re.compile(r"(.+)\.\d+\.base\.rdb")
 
 
@@ -129,6 +128,9 @@ class Loader:
         self.target, self.options, self.progress = target, options, progress
         self.now_ms = target.cluster.now_ms
         self.is_resumed = False
+        self.has_begun = False
+        """Whether this run has passed its checks, and may have changed keys."""
+        self._sample = Sample()
         self._evictions = target.cluster.evictions() if options.writes else {}
 
     def _open_checkpoint(self, source: tuple[object, ...]) -> Checkpoint:
@@ -265,6 +267,7 @@ class Loader:
         """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
         if self.first_key():
             self._check_and_confirm(batches, libraries)
+        self.has_begun = True
         if self.options.replaces or not (self.options.merges or self.options.pattern):
             checkpoint.discard_others()
         if self.options.replaces:
@@ -287,6 +290,7 @@ class Loader:
             self._check_and_confirm(*self._contents(parts))
         else:
             self._confirm(f"write the remaining keys over those of {self.target.cluster}")
+        self.has_begun = True
         first, skipped = checkpoint.get("position") or (0, 0)
         if first < len(parts) and not parts[first].is_repeatable:
             skipped = 0
@@ -313,9 +317,9 @@ class Loader:
             nonlocal position, saved_s
             size, batch = in_flight.popleft()
             position += size
+            self._sample.add(part.name, batch, self.now_ms())
             if batch and not checkpoint.get("sample"):
-                lasting = heapq.nlargest(SAMPLED_KEYS, batch, lambda entry: entry.expires_ms or math.inf)
-                checkpoint.save("sample", [(entry.database, entry.key) for entry in lasting])
+                checkpoint.save("sample", [(entry.database, entry.key) for entry in most_lasting(batch)])
             if time.monotonic() >= saved_s + CHECKPOINT_S:
                 self.save_tally(checkpoint)  # first, so that no failure is forgotten
                 checkpoint.save("position", (number, position))
@@ -347,6 +351,7 @@ class Loader:
                 names.update(b"%d %b" % (entry.database, entry.key) for entry in alive)
                 wrong = [one for one, _ in comparison.differing(alive)] if overwrites else comparison.missing(alive)
                 self.target.write([wrong])
+                self._sample.add("", alive, self.now_ms())
                 self.progress.advance(size)
             self.target.tally.written = written
             if self.options.replaces:
@@ -359,6 +364,27 @@ class Loader:
         if full := [member.address for member, count in now.items() if count > self._evictions.get(member, count)]:
             self.progress.note(f"the datastore of {full[0]} is full and has evicted keys, so the result is compared")
         return self.options.verifies or bool(full)
+
+    def lost_keys(self) -> Iterator[tuple[int, list[bytes], list[bytes]]]:
+        """Yield each sample of the written keys that is incomplete now: its database, its keys and the missing ones."""
+        if self.target.tally.failed.count:
+            return  # the command fails anyway
+        for database, keys in self._sample.groups(self.now_ms() + self.target.expiry_tolerance_ms):
+            try:
+                batches = fetched(functools.partial(self.target.fetch, database), keys, len(keys))
+                missing = [entry.key for batch in batches for entry in batch if not entry.dump]
+            except BackupError as error:
+                if "NOPERM" not in error.detail:
+                    raise
+                self.progress.note("the user may not read keys, so a flush during this run would not be noticed")
+                return
+            if missing:
+                yield database, keys, missing
+
+    def _has_lost_keys(self) -> bool:
+        if is_lost := any(self.lost_keys()):
+            self.progress.note("keys that were written are gone, as after a FLUSHALL, so all keys are compared")
+        return is_lost
 
     def count(self, source: tuple[object, ...], batches: Iterable[Batch], libraries: Iterable[bytes]) -> Outcome:
         """Make the checks of a real run, and return what the cluster would have of the source."""
@@ -375,13 +401,16 @@ class Loader:
         return self.outcome()
 
     def compare(self, parts: Sequence[Part]) -> Comparison:
-        """Look for every selected key of the parts in the cluster."""
+        """Look for every selected key and library of the parts in the cluster."""
         self.check_databases(number for part in parts for number in part.keys)
         comparison = Comparison(self.target, self.progress)
         self.progress.begin("verifying", sum(part.keys.total() for part in parts))
-        for size, batch in itertools.chain.from_iterable(self._batches(part, RdbReader()) for part in parts):
+        readers = [RdbReader() for _ in parts]
+        for size, batch in itertools.chain.from_iterable(map(self._batches, parts, readers)):
             comparison.check(without_expired(batch, Tally(), self.now_ms()))
             self.progress.advance(size)
+        if self.options.selects_all:
+            comparison.check_libraries(code for reader in readers for code in reader.libraries)
         return comparison
 
     def run(self, source: tuple[object, ...], make_parts: Callable[[], Sequence[Part]]) -> Outcome:
@@ -394,7 +423,7 @@ class Loader:
             parts = make_parts()
         else:
             return self.count(source, *self._contents(make_parts()))
-        return self.outcome(self.compare(parts) if self.needs_comparison() else None)
+        return self.outcome(self.compare(parts) if self.needs_comparison() or self._has_lost_keys() else None)
 
     def outcome(self, comparison: Comparison | None = None) -> Outcome:
         tally = self.target.tally

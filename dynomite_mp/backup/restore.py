@@ -15,6 +15,8 @@ from dynomite_mp.backup.location import Location
 from dynomite_mp.backup.manifest import BackupFile, Manifest, checked_pieces
 from dynomite_mp.backup.progress import Progress, time_text
 from dynomite_mp.backup.rdb_file import Batch
+from dynomite_mp.backup.restore_marker import Marker, Markers
+from dynomite_mp.errors import BackupError
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 NOTED_GAP_MS: Final = 1000
@@ -65,7 +67,39 @@ class Backup:
         return replace(part, keys=served, is_repeatable=False)
 
 
+def _cluster_of(loader: Loader) -> tuple[str, str]:
+    return loader.target.cluster.settings["cluster_name"], loader.target.cluster.identity
+
+
+def refuse_newer_backup(location: Location, newest: Manifest, loader: Loader) -> None:
+    """Refuse to choose the newest backup while the restore of another one into this cluster is unfinished."""
+    markers = Markers(location, _cluster_of(loader))
+    for one in catalog.list_backups(location) if markers.folders else ():
+        if one.manifest and one.manifest.files != newest.files and markers.folder_of(one.manifest):
+            raise BackupError(
+                f"the restore of {one.name} into {loader.target.cluster} has not finished, so the newer backup"
+                f" {newest.name} may have only a part of the keys",
+                f"name the backup that you want after the location: {one.name} continues that restore",
+            )
+
+
 def restore(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> Outcome:
+    options = loader.options
+    if not options.writes:
+        return _load(backup, loader, shifts_expiry=shifts_expiry)
+    selection = options.database, options.pattern
+    marker = Marker(backup.location, backup.manifest, _cluster_of(loader), selection, loader.progress)
+    try:
+        outcome = _load(backup, loader, shifts_expiry=shifts_expiry)
+    finally:
+        if not loader.has_begun:
+            marker.withdraw()
+    if not (outcome.failed.count or outcome.differences.count):
+        marker.finish(is_whole=options.selects_all)
+    return outcome
+
+
+def _load(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> Outcome:
     manifest, settings = backup.manifest, loader.target.cluster.settings
     if manifest.hash_tag and manifest.hash_tag != settings["hash_tag"]:
         loader.progress.note(

@@ -18,7 +18,7 @@ from dynomite_mp.backup.importer import CutOver, Importer
 from dynomite_mp.backup.load import Loader, LoadOptions, Outcome, import_file
 from dynomite_mp.backup.location import Directory, open_location
 from dynomite_mp.backup.progress import Problems, time_text
-from dynomite_mp.backup.restore import Backup, restore
+from dynomite_mp.backup.restore import Backup, refuse_newer_backup, restore
 from dynomite_mp.backup.source import endpoint_of
 from dynomite_mp.backup.target import open_target
 from dynomite_mp.cli.console import FILE, cluster_options, together, yes_option
@@ -139,6 +139,8 @@ def restore_command(location: str, name: str | None, **options: Any) -> None:
     with Run(options) as run, loader_of(options, run) as loader:
         place = open_location(location)
         manifest = catalog.choose(place, name, options["at"], allows_stale=options["allow_stale"])
+        if name is None and options["at"] is None and not options["verify_only"]:
+            refuse_newer_backup(place, manifest, loader)
         backup = Backup(place, manifest, options["at"], options["server"])
         outcome = restore(backup, loader, shifts_expiry=options["shift_expiry"])
         verb = "" if options["verify_only"] else "would restore" if options["dry_run"] else "restored"
