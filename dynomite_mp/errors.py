@@ -344,6 +344,12 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: SENTINEL {name} is not served, because the nodes elect their own leaders; see SENTINEL HELP",
     ),
     ("no_master", "-ERR dynomite-mp: this node names no master, because it cannot serve; ask another Sentinel"),
+    ("no_slots", "-CLUSTERDOWN dynomite-mp: this node names no owners, because it cannot serve; ask another node"),
+    (
+        "keys_incomplete",
+        "-ERR dynomite-mp: this node is catching up, so it cannot list or count its keys; ask another replica",
+        NOT_YET,
+    ),
     ("not_at_sentinel", "-ERR unknown command {name}: this is the Sentinel port; connect to the master that it names"),
     ("sentinel_subscriptions", "-ERR dynomite-mp: the Sentinel port takes 256 subscriptions of 256 bytes; use fewer"),
     (

@@ -1,11 +1,12 @@
 """A datacenter as clients of Redis Cluster want to see it: ranges of slots, each with a primary and replicas.
 
 With `hash: redis_slot` a key's token is its slot. A range's primary is its owner in the caller's rack, the replicas are
-those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary.
+those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary. So is a node
+that cannot serve from its own datastore, unless no owner of the range can.
 
 CLUSTER NODES uses the first rack by default, because tools compare its replies between nodes.
 
-No member refuses a key, so these answers affect only the number of hops.
+No member refuses a key. But clients stay with the primaries, and ask them for SCAN, KEYS and DBSIZE.
 """
 
 import hashlib
@@ -28,6 +29,8 @@ class Member:
     client_port: int
     is_there: bool
     tls_port: int = 0
+    is_reader: bool = True
+    """It can serve reads from its own datastore."""
 
     @property
     def id(self) -> str:
@@ -52,13 +55,13 @@ class SlotMap:
         self._ranges: list[tuple[int, int, tuple[Member, ...]]] = []
         for last in sorted({SLOTS - 1, *(token for circle in circles for token in circle if token < SLOTS)}):
             ends = (own[bisect_left(own, last) % len(own)] for own in tokens)
-            found = (circle[end] for circle, end in zip(circles, ends, strict=True))
-            owners = tuple(owner for owner in found if owner.is_there) or (self.local,)
+            found = [circle[end] for circle, end in zip(circles, ends, strict=True) if circle[end].is_there]
+            owners = tuple(owner for owner in found if owner.is_reader) or tuple(found) or (self.local,)
             begin = self._ranges[-1][1] + 1 if self._ranges else 0
             if self._ranges and self._ranges[-1][2] == owners:
                 begin = self._ranges.pop()[0]
             self._ranges.append((begin, last, owners))
-        self._members = [member for member in members if member.is_there]
+        self._members = [one for one in members if one.is_there]
 
     def primary_of(self, slot: int) -> Member:
         return next(owners[0] for _, last, owners in self._ranges if slot <= last)
@@ -88,9 +91,11 @@ class SlotMap:
             lines.append(f"{member.id} {address} {flags} 0 0 1 connected{''.join(own)}\n")
         return "".join(lines)
 
-    def info(self) -> str:
+    def info(self, *, is_down: bool = False) -> str:
+        failed = SLOTS if is_down else 0
         fields = {
-            "state": "ok", "slots_assigned": SLOTS, "slots_ok": SLOTS, "slots_pfail": 0, "slots_fail": 0,
+            "state": "fail" if is_down else "ok",
+            "slots_assigned": SLOTS, "slots_ok": SLOTS - failed, "slots_pfail": 0, "slots_fail": failed,
             "known_nodes": len(self._members), "size": len({owners[0] for _, _, owners in self._ranges}),
             "current_epoch": 1, "my_epoch": 1,
         }  # fmt: skip

@@ -92,6 +92,19 @@ def readers_of(views: Sequence[ShardView], refusing: Collection[str] = ()) -> li
     return sorted({one.member for _, one in replicas} - unfit - set(refusing))
 
 
+def is_behind(own: Sequence[ShardView], me: str, *, was_behind: bool) -> bool:
+    """Return whether this node is missing writes. While a shard is not served, the last verdict stands.
+
+    A brief lag counts after a start or a datastore's failure, because an empty replica also begins with a brief lag.
+    """
+
+    def is_complete(row: ReplicaView) -> bool:
+        return row.is_in_sync or (row.is_current and row.is_usable and not was_behind)
+
+    rows = ((view, row) for view in own for row in view.replicas if row.member == me)
+    return any(not is_complete(row) if view.is_served else was_behind for view, row in rows)
+
+
 def masters_of(views: Sequence[ShardView], me: str, refusing: Collection[str] = ()) -> list[str]:
     """Return the nodes to which Sentinel clients may be sent. Call it only if this node has no obstacle.
 

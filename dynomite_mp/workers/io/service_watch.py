@@ -98,6 +98,8 @@ class Outlook:
     """This node's shards in the replication log."""
     lacks_quorum: bool = False
     """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
+    is_behind: bool = True
+    """Its datastore may be missing more than the last moment's writes."""
 
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
@@ -208,6 +210,15 @@ class ServiceWatch:
         self._is_stopping = True
         self.look()
 
+    async def catches_up(self) -> bool:
+        """Wait until this node's datastore is current, at most for `timeout`."""
+        until_s = self._loop.time() + self._sources.config().timeout / 1000
+        while self.look().is_behind and self.state is not NodeState.STANDBY:  # the data path refuses in STANDBY
+            if self._loop.time() >= until_s:
+                return False
+            await asyncio.sleep(LOOK_S)
+        return True
+
     def is_blocked(self) -> bool:
         """Return whether this node has an obstacle now, however briefly. Other io workers learn it a little later."""
         if not self._is_first:
@@ -226,7 +237,9 @@ class ServiceWatch:
         obstacle, masters = self._judge(me, views, of_shards)
         own = [view for view in views if me in view.shard.members]
         peers = self._peers(members, views, own)
-        outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None)
+        has_log = self._sources.log_node() is not None
+        is_behind = has_log and serving.is_behind(own, me, was_behind=self.outlook.is_behind)
+        outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None, is_behind)
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
@@ -349,4 +362,4 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    return outlook.obstacle, outlook.lacks_quorum, outlook.masters, contacts
+    return outlook.obstacle, outlook.lacks_quorum, outlook.is_behind, outlook.masters, contacts

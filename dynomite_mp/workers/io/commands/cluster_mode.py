@@ -1,30 +1,55 @@
-"""CLUSTER and related commands, for Redis Cluster clients. They are refused unless `cluster_mode` is `slots`."""
+"""CLUSTER and related commands, for Redis Cluster clients. They are refused unless `cluster_mode` is `slots`.
 
+Like Sentinel replies and readiness, the slots follow workers.io.service_watch.
+
+Invariants:
+- a node that cannot serve from its own datastore is no primary while another owner can;
+- a client leaves a node that cannot serve. Libraries reload the slots after a closed connection and not after an error,
+  so a host that has asked for the slots gets a closed connection in place of that node's refusals.
+"""
+
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
 from dynomite_mp.datastore.redis.hidden import visible
-from dynomite_mp.membership.slots import SLOTS, SlotMap
+from dynomite_mp.enums import Consistency
+from dynomite_mp.membership.slots import SLOTS, Member, SlotMap
 from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.protocol.redis.commands import WITH_SLOTS
-from dynomite_mp.protocol.redis.replies import OK_LINE, elements_of, encode_reply, is_error, plain_text, text_of
+from dynomite_mp.protocol.redis.replies import (
+    OK_LINE,
+    Reply,
+    elements_of,
+    encode_reply,
+    error_line,
+    is_error,
+    plain_text,
+    text_of,
+)
 from dynomite_mp.protocol.redis.requests import integer_of, request
+from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
+from dynomite_mp.workers.io.commands.sentinel import SentinelHosts
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.service_watch import OUTSIDE, STARTING, ServiceWatch
 
 RACK_HINT: Final = b"rack="  # prefix of a client's name
 PAGE_KEYS: Final = 1000
+NOT_EXECUTED: Final = frozenset(map(error_line, ("no_leader", "no_majority", "state_forbids", "keys_incomplete")))
 
 
 class ClusterCommands:
-    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+    def __init__(self, context: CommandContext, sessions: Sessions, watch: ServiceWatch) -> None:
         self._context = context
         self._sessions = sessions
+        self._watch = watch
+        self._hosts = SentinelHosts(context, "cluster_host")
         self.handlers: Handlers = {
-            "cluster|slots": lambda session, _: encode_reply(self._map(session).slots(), session.protocol),
-            "cluster|shards": lambda session, _: encode_reply(self._map(session).shards(), session.protocol),
+            "cluster|slots": lambda session, _: self._owners(session, SlotMap.slots),
+            "cluster|shards": lambda session, _: self._owners(session, SlotMap.shards),
             "cluster|nodes": lambda session, _: plain_text(self._nodes(session), session.protocol),
-            "cluster|info": lambda session, _: plain_text(self._map(session).info().encode(), session.protocol),
+            "cluster|info": lambda session, _: plain_text(self._info(session), session.protocol),
             "cluster|myid": lambda session, _: encode_reply(self._map(session).local.id, 2),
             "cluster|keyslot": lambda _, words: b":%d\r\n" % slot_of(words[2]),
             "cluster|countkeysinslot": lambda _, words: Later(self._keys_in(words[2:])),
@@ -44,12 +69,45 @@ class ClusterCommands:
         owner = self._map(session).primary_of(slot := slot_of(key))
         return f"-MOVED {slot} {owner.node.host}:{owner.client_port}\r\n".encode()
 
+    def tick(self) -> None:
+        self._hosts.tick()
+
+    def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
+        """Return whether a client gets a closed connection in place of the error. It may send the request again."""
+        return error in NOT_EXECUTED and self._cannot_serve and self._hosts.includes(address, session)
+
+    @property
+    def _cannot_serve(self) -> bool:
+        """A node that is no member sends its clients away with MOVED."""
+        return self._watch.outlook.obstacle not in ("", STARTING, OUTSIDE)
+
+    def _is_down(self, session: Session) -> bool:
+        """A node in a minority would name itself for all slots. That helps only a client that reads at DC_ONE."""
+        is_in_minority = self._cannot_serve and self._watch.outlook.lacks_quorum
+        return is_in_minority and session.read_consistency is not Consistency.DC_ONE
+
+    def _owners(self, session: Session, describe: Callable[[SlotMap], Reply]) -> bytes:
+        self._hosts.add_client(session)
+        if self._is_down(session):
+            return error_line("no_slots")
+        return encode_reply(describe(self._map(session)), session.protocol)
+
+    def _info(self, session: Session) -> bytes:
+        return self._map(session).info(is_down=self._is_down(session)).encode()
+
+    def _members(self) -> list[Member]:
+        outlook = self._watch.look()
+        unfit = {peer.member for peer in outlook.peers if not peer.is_reader}
+        unfit |= {outlook.me} if self._cannot_serve or outlook.is_behind else set()
+        return [replace(one, is_reader=member_of(one.node) not in unfit) for one in self._sessions.members()]
+
     def _nodes(self, session: Session) -> bytes:
+        self._hosts.add_client(session)
         return self._map(session, min(node.rack for node in self._context.near)).nodes().encode()
 
     def _map(self, session: Session, default_rack: str = "") -> SlotMap:
         rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else default_rack.encode()
-        members = self._context.successors or self._sessions.members()
+        members = self._context.successors or self._members()
         if session.conn is not None and session.conn.tls is not None:  # it can only use nodes that have a TLS port
             members = [
                 replace(one, client_port=one.tls_port, is_there=one.is_there and one.tls_port > 0) for one in members
@@ -61,6 +119,8 @@ class ClusterCommands:
         numbers = [number for number in map(integer_of, options) if number is not None and number >= 0]
         if len(numbers) < len(options) or numbers[0] >= SLOTS:
             return b"-ERR Invalid slot or number of keys\r\n"
+        if not await self._watch.catches_up():
+            return error_line("keys_incomplete")
         found: dict[bytes, None] = {}
         cursor = b""
         while cursor != b"0":

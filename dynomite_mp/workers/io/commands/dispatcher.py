@@ -87,7 +87,7 @@ class Dispatcher:
         self._tracked = TrackedClients(context, sessions, store)
         self._slow = SlowLog(context, path.log, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
-        self._cluster = ClusterCommands(context, sessions)
+        self._cluster = ClusterCommands(context, sessions, watch)
         self._outside = Outside(context, self._cluster, self._blocked)
         self._sentinel = Sentinel(context, watch, self._channels, self._blocked)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
@@ -115,7 +115,7 @@ class Dispatcher:
             **self._functions.handlers,
             **scripts.handlers,
             **self._transactions.handlers,
-            **Keyspace(context, sessions).handlers,
+            **Keyspace(context, sessions, watch).handlers,
             **ElementScans(context).handlers,
             **Clients(context, sessions).handlers,
             **self._administration.handlers,
@@ -126,7 +126,7 @@ class Dispatcher:
     def _register(self, path: RequestPath) -> None:
         self._sessions.on_leaving, self._sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
-        self._sessions.withholds = self._sentinel.withholds
+        self._sessions.withholds = lambda *reply: self._sentinel.withholds(*reply) or self._cluster.withholds(*reply)
         path.forms.connect(self._execution)
 
     def serve_log(self, service: LogService) -> None:
@@ -197,6 +197,7 @@ class Dispatcher:
         self._functions.tick()
         self._busy.tick()
         self._sentinel.tick()
+        self._cluster.tick()
         self._slow.tick()
 
     def set_member(self, is_member: bool) -> None:

@@ -2,7 +2,7 @@
 
 On a single node, the datastore answers them. In a cluster, the replication process asks a whole rack (cluster_scan).
 Commands that write are turned into ordinary writes, so that a replica that is down misses none. With
-`cluster_mode: slots`, reads of database 0 cover only this node's datastore.
+`cluster_mode: slots`, reads of database 0 cover only this node's datastore, so they wait until it is current.
 
 A flush is one entry in the log of each shard where that is possible. Otherwise it deletes the keys one by one. A flush
 cannot be merged with the writes of another datacenter or an isolated leader, and it empties all shards of a node.
@@ -27,6 +27,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 REMOVED_AT_ONCE: Final = b"2000"
 PAGES_IN_FLIGHT: Final = 3
@@ -34,9 +35,10 @@ READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan
 
 
 class Keyspace:
-    def __init__(self, context: CommandContext, sessions: Sessions) -> None:
+    def __init__(self, context: CommandContext, sessions: Sessions, watch: ServiceWatch) -> None:
         self._context = context
         self._sessions = sessions
+        self._watch = watch
         self.handlers: Handlers = {
             **{name: partial(self._read, word) for name, word in READS.items()},
             **dict.fromkeys(("flushdb", "flushall"), lambda session, words: Later(self._flush(session, words))),
@@ -58,6 +60,8 @@ class Keyspace:
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
         context = self._context
+        if not await self._watch.catches_up():
+            return error_line("keys_incomplete")
         if not context.positions:
             return await context.ask(session, *words)
         await context.until_logged()

@@ -51,26 +51,34 @@ Answer = Callable[[Session, Outlook, str], Reply]
 
 
 class SentinelHosts:
-    """The client hosts that have asked a Sentinel of this datacenter.
+    """The client hosts that have asked a node of this datacenter where to connect. `word` names their broadcast.
 
     Invariant: a broadcast follows every request, at once or after TELL_AGAIN_S. The node that a reply names may have
     started after the last broadcast, and its client may never ask again.
     """
 
-    def __init__(self, context: CommandContext) -> None:
+    def __init__(self, context: CommandContext, word: str = "sentinel_host") -> None:
         self._context = context
+        self._word = word
         self._asked_for_replicas_s: dict[str, float] = {}  # of every such host, the least recent first
         self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
         self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
         self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
         self._peers: Iterable[Peer] = ()
-        context.broadcasts.handlers |= {"sentinel_host": self._note, "sentinel_host_for": self._pass_on}
+        context.broadcasts.handlers |= {word: self._note, f"{word}_for": self._pass_on}
 
     def __contains__(self, host: str) -> bool:
         return host in self._asked_for_replicas_s
 
     def __bool__(self) -> bool:
         return bool(self._asked_for_replicas_s)
+
+    def includes(self, address: str, session: Session | None) -> bool:
+        """The project's own client needs the errors, which tell it that it may send a request to another rack."""
+        return _host_in(address) in self and not (session and OWN_LIBRARY in session.lib_name)
+
+    def add_client(self, session: Session) -> None:
+        self.add(_host_of(session))
 
     def expects_replicas(self, host: str) -> bool:
         return self._context.loop.time() < self._asked_for_replicas_s.get(host, -math.inf) + REPLICA_ROLE_S
@@ -80,7 +88,7 @@ class SentinelHosts:
         if (host, wants_replicas) in self._told:
             self._untold.add((host, wants_replicas))
         else:
-            told = self._context.broadcasts.ask(OWN_DATACENTER, "sentinel_host", host, wants_replicas)
+            told = self._context.broadcasts.ask(OWN_DATACENTER, self._word, host, wants_replicas)
             self._told[host, wants_replicas] = self._context.loop.time(), told
         return self._told[host, wants_replicas][1]
 
@@ -88,14 +96,14 @@ class SentinelHosts:
         return [one for one in peers if not one.is_reachable or host not in self._informed.get(one.member, ())]
 
     async def inform(self, host: str, peer: Peer) -> None:
-        if await self._context.broadcasts.ask(peer.place, "sentinel_host", host, False):
+        if await self._context.broadcasts.ask(peer.place, self._word, host, False):
             self.count_as_informed(host, peer)
         else:  # a node that is late fails at once
             await asyncio.sleep(LOOK_S)
 
     async def inform_through(self, third: Peer, host: str, peer: Peer) -> None:
         """The link to the peer may be cut while the log reaches it through a third node."""
-        if any(await self._context.broadcasts.ask(third.place, "sentinel_host_for", host, peer.place)):
+        if any(await self._context.broadcasts.ask(third.place, f"{self._word}_for", host, peer.place)):
             self.count_as_informed(host, peer)
         else:
             await asyncio.sleep(LOOK_S)
@@ -342,13 +350,9 @@ class Sentinel:
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error."""
-        if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._may_use_sentinel(address, session):
+        if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
         return error == NO_MEMBER or self._watch.is_blocked()
-
-    def _may_use_sentinel(self, address: str, session: Session | None) -> bool:
-        """The project's own client needs the errors, which tell it that it may send a request to another rack."""
-        return _host_in(address) in self._hosts and not (session and OWN_LIBRARY in session.lib_name)
 
     def refusal(self, session: Session, row: Command) -> bytes:
         """Return an error for a message that this node would accept, and could not deliver."""
@@ -381,7 +385,7 @@ class Sentinel:
         while self._must_close_clients:
             for session in conversations.open_sessions():
                 is_subscriber = session.subscriptions and self._sends_away(session)
-                is_moved = is_subscriber or self._may_use_sentinel(session.address, session)
+                is_moved = is_subscriber or self._hosts.includes(session.address, session)
                 if session.conn is None or session.is_at_sentinel or not is_moved:
                     continue
                 session.is_closing = True

@@ -1,0 +1,117 @@
+"""What Redis Cluster clients see when a node cannot serve, or is missing keys."""
+
+import contextlib
+import os
+import shutil
+import signal
+
+import pytest
+import redis
+
+from tests.kit.cluster import LAYOUTS, lead_first, rest
+from tests.kit.faults import both_ways, running_stage
+from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
+from tests.kit.sentinel import passes
+
+SETTINGS = {
+    "hash": "redis_slot", "hash_tag": '"{}"', "cluster_mode": "slots", "replication": "log", "timeout": 1500,
+    "read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM",
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def shared_stage():
+    with running_stage(LAYOUTS["1x3"], **SETTINGS) as made:
+        yield made
+        assert not [node.tail(40) for node in made.cluster.nodes if "Traceback" in node.log()]
+
+
+@pytest.fixture
+def stage(shared_stage):
+    nodes = shared_stage.cluster.nodes
+    wait_for(lambda: all(passes(node, "synced") and len(owners(node)) == 3 for node in nodes), 60, "three owners")
+    return shared_stage
+
+
+def owners(node):
+    slots = node.call("CLUSTER", "SLOTS")
+    return [owner[0].decode() for owner in slots[0][2:]] if isinstance(slots, list) else []
+
+
+def client_of(node):
+    client = redis.RedisCluster(node.host, CLIENT_PORT, socket_timeout=30, client_name=f"rack={node.conf['rack']}")
+    assert client.get_node_from_key("k").host == node.host
+    return client
+
+
+def succeeds(request):
+    with contextlib.suppress(redis.RedisError, redis.exceptions.RedisClusterException):
+        request()
+        return True
+    return False
+
+
+def test_a_client_leaves_a_partitioned_node(stage, block):
+    if not stage.allows("partition"):
+        pytest.skip("a partition needs root and nftables")
+    victim, *others = stage.cluster.nodes
+    with client_of(victim) as client, Resp(victim.host, CLIENT_PORT, 60, block.take()) as plain:
+        stage.cuts.cut(both_ways([victim], others))
+        try:
+            wait_for(lambda: "CLUSTERDOWN" in str(victim.call("CLUSTER", "SLOTS")), 60, "the node to name no owners")
+            assert b"cluster_state:fail" in victim.call("CLUSTER", "INFO")
+            wait_for(lambda: succeeds(lambda: client.set("k", 1)), 60, "a write")
+            assert "nothing was executed" in str(plain.call("INCR", "n"))
+        finally:
+            stage.cuts.heal()
+
+
+def test_a_client_leaves_a_node_in_standby(stage):
+    node = lead_first(stage.cluster.nodes)[-1]
+    with client_of(node) as client:
+        rest(node, "/state/standby")
+        try:
+            wait_for(lambda: node.host not in owners(node), 60, "the node to leave itself out")
+            wait_for(lambda: succeeds(lambda: client.dbsize(target_nodes=client.PRIMARIES)), 60, "a count")
+        finally:
+            rest(node, "/state/normal")
+
+
+def test_a_node_that_is_behind_is_no_primary_and_lists_no_keys(stage):
+    leader, _, node = lead_first(stage.cluster.nodes)
+    with node.store() as store:
+        store.call("CONFIG", "SET", "min-replicas-to-write", 1)  # it still answers reads
+        try:
+            wait_for(lambda: leader.call("SET", "missed", 1) == b"OK", 60, "a write")
+            wait_for(lambda: node.host not in owners(node) + owners(leader), 60, "the node to be left out")
+            wait_for(lambda: "catching up" in str(node.call("DBSIZE")), 60, "a refusal")
+            for line in ("KEYS *", "SCAN 0", "CLUSTER COUNTKEYSINSLOT 1"):
+                assert "catching up" in str(node.call(*line.split()))
+        finally:
+            store.call("CONFIG", "SET", "min-replicas-to-write", 0)
+    wait_for(lambda: node.call("KEYS", "missed") == [b"missed"], 60, "the node to catch up")
+
+
+def test_a_node_that_starts_empty_never_counts_too_few_keys(stage):
+    leader, _, node = lead_first(stage.cluster.nodes)
+    assert leader.call("MSET", *(f"{{a}}{number}" for number in range(2000))) == b"OK"
+    count = leader.call("DBSIZE")
+    node.stop()
+    shutil.rmtree(node.conf["data_dir"])
+    node.start(wait=False)
+    wait_for(node.accepts, 60, "its port")
+    with node.connect(60) as client:
+        (counted,) = wait_for(lambda: [one for one in [client.call("DBSIZE")] if isinstance(one, int)], 60, "a count")
+    node.wait_ready(60)
+    assert counted == count
+
+
+def test_a_node_whose_datastore_hangs_is_no_primary(stage):
+    leader, _, node = lead_first(stage.cluster.nodes)
+    pid = stage.pid_of(node, "datastore")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        leader.call("SET", "k", 2)
+        wait_for(lambda: node.host not in owners(node) + owners(leader), 60, "the node to be left out")
+    finally:
+        os.kill(pid, signal.SIGCONT)
