@@ -3,6 +3,7 @@ the merging of what those shards send. A catch-up gets the writes that no log ca
 
 Invariants:
 - only committed entries leave, and only with the writes of this datacenter's own clients;
+- an entry is merged only behind the one before it, or behind a catch-up that has covered that one;
 - an entry is merged behind those of a third datacenter that it had seen, while that one can be reached;
 - the log keeps an entry until every other datacenter's entries show that it has been seen there, or the log is full;
 - an entry's clock is later than that of every entry before it, merged ones included. Last-write-wins uses this clock.
@@ -172,10 +173,10 @@ class Exchange:
     def find_receivers(self) -> None:
         before = self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]
         for shipper in self.shippers:
-            known = shipper.target
+            known = shipper.target, shipper.incarnation
             shipper.find_receiver()
             if shipper.status and self._copy.ballot.log_id:
-                self._check_position(shipper.status, is_new=shipper.target != known)
+                self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
         self.is_behind = self.is_behind and self._lacks_writes()
         if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
@@ -285,10 +286,13 @@ class Exchange:
         if asked[2][1] == AWAIT:
             self._awaiting.append(asked)
         elif place_of(asked[1]) in self._by_place:
-            held = self._held.setdefault(asked[1], deque())
-            is_repeated = held and held[-1][0] == asked[0] and held[0][2][0] <= asked[2][0] <= held[-1][2][0]
-            if not is_repeated:  # the sender repeats its entries for as long as they are held
-                held.append(asked)
+            sender, origin, (number, _, _, previous, *_) = asked
+            held = self._held.get(origin, ())
+            if held and held[-1][0] == sender and held[0][2][0] <= number <= held[-1][2][0]:
+                return  # the sender repeats its entries for as long as they are held
+            last = max(self._copy.origins.get(origin, 0), self._released.get(origin, 0), held[-1][2][0] if held else 0)
+            if previous <= last:  # otherwise it was meant for this shard before it lost data
+                self._held.setdefault(origin, deque()).append(asked)
 
     def release(self) -> list[Asked]:
         """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
@@ -313,7 +317,8 @@ class Exchange:
             mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
             while held and room > 0 and self._may_merge(origin, held[0][2], mine, has):
                 ready.append(held.popleft())
-                self._released[origin], room = ready[-1][2][0], room - len(ready[-1][2][4][0])
+                self._released[origin] = max(ready[-1][2][0], self._released.get(origin, 0))
+                room -= len(ready[-1][2][4][0])
             if not held:
                 del self._held[origin]
         return ready

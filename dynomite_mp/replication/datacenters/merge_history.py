@@ -175,7 +175,7 @@ class MergeHistory:
             if key in window.omitted:
                 seq, clock = window.omitted[key]
                 marks.add_unknown(positions.shared(place, positions.behind(seq)), clock)
-            marks.add_unknown(floor)
+            positions.restrict(place, marks).add_unknown(floor)
             for owns, vector in ranges:
                 marks.contains = joined(marks.contains, vector) if owns(key) else marks.contains
         return found

@@ -204,6 +204,12 @@ class Positions:
         """Give the shard's own writes in a row of the table their origin."""
         return Marks.unpacked(packed).resolved(lambda number: self.origin_at(number & SEQ_MASK))
 
+    def restrict(self, place: int, marks: Marks) -> Marks:
+        """Drop the marks of origins that have no key of that shard, which never hears of them. A floor adds those."""
+        sharing = self._sharing[place]
+        marks.writes = {origin: mark for origin, mark in marks.writes.items() if place_of(origin) in sharing}
+        return marks
+
     def raised(self, results: Mapping[int, Seen]) -> dict[int, int]:
         """Return the origins after a catch-up. `results` has the vector that each source has supplied, by place."""
         origins, found = self._copy.origins, dict[int, int]()

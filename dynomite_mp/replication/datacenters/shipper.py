@@ -45,7 +45,8 @@ class Shipper:
         self._owns = None if remote.shard.ranges == shard.ranges else around.host.keys_in(remote.shard)
         self.status: RemoteStatus | None = None  # of the receiver, while it is reachable
         self.target = "", 0
-        self._target_origin = 0  # a receiver with new disks starts its epochs anew
+        self.incarnation = 0, 0  # the receiver's origin and boot; after a loss of data, it uses its epochs again
+        self._previous = 0  # the number of the last entry that the receiver has or gets
         self._stream: Stream | None = None
         self._cursor = copy.log.first - 1  # the last entry that was read
         self._in_flight_bytes = 0
@@ -90,8 +91,10 @@ class Shipper:
         leading = {one: status for one, status in statuses.items() if status and status.remote and status.remote[0]}
         leader = max(leading, key=lambda one: leading[one].term, default="")
         self.status = known(RemoteStatus, leading[leader].remote or ()) if leader else None
-        if self.status and (leader, leading[leader].term, self.status.origin) != (*self.target, self._target_origin):
-            self.target, self._target_origin, self._stream = (leader, leading[leader].term), self.status.origin, None
+        if self.status:
+            found = (leader, leading[leader].term), (self.status.origin, self._around.peers.all[leader].newest[0])
+            if found != (self.target, self.incarnation):
+                (self.target, self.incarnation), self._stream = found, None
         if self._stream is not None:
             self._stream.aim(*(self.target if leader else ("", 0)))
 
@@ -99,7 +102,7 @@ class Shipper:
         copy, start = self._copy, self._positions.start
         position = status.origins.get(origin, 0)
         seq = max(seq_of(copy.log, position), start)
-        self._cursor, self._in_flight_bytes = seq, 0
+        self._cursor, self._previous, self._in_flight_bytes = seq, position, 0
         # An empty receiver of release 0.3.0 cannot catch up, and serves after the first entry.
         has_all = position or remote_origins(copy.origins).keys() <= set(current)
         if position < self._positions.first or (status.is_filling and (status.first is not None or not has_all)):
@@ -163,8 +166,9 @@ class Shipper:
         ranges = entry.seen if HAS_RANGES in entry.seen else {}
         seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
         payload = writes, *states, seen, None, moves_in(entry.origins)
-        pending = Pending(REMOTE, AT_MAJORITY, 0, payload, since=entry.seq, timestamp=entry.clock)
+        pending = Pending(REMOTE, AT_MAJORITY, self._previous, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = self._copy.log.number_of(entry.seq), size_bytes if writes else 0
+        self._previous = pending.number
         return pending
 
     def _writes_of(self, entry: Entry) -> list[Write]:

@@ -92,7 +92,8 @@ class Supplier:
         fetch, positions, cursor = scan.fetch, self._positions, scan.cursor
         if fetch.which == Keys.CHANGED:
             rows = self._copy.log.changes.page(cursor if isinstance(cursor, bytes) else b"", scan.page_keys)
-            marked = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
+            stored = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
+            marked = ((key, positions.restrict(fetch.place, marks)) for key, marks in stored)
             have = fetch.have
             found = {key: one for key, one in marked if one.unseen(have) or one.unseen_value(have) or one.wish}
             return max(rows) + b"\0" if len(rows) == scan.page_keys else None, found
@@ -101,4 +102,5 @@ class Supplier:
         else:
             assert isinstance(cursor, int)
             after, keys = yield from self._copy.datastore.scan(cursor, scan.page_keys)
-        return after or None, {key: Marks() for key in keys} | positions.marks_of(keys)
+        known = positions.marks_of(keys)
+        return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}
