@@ -7,6 +7,7 @@ from dynomite_mp.protocol.log.messages import Ack, Append, Contents, frame_of
 from dynomite_mp.replication.copy import Copier
 from dynomite_mp.replication.datacenters import arrivals
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
+from dynomite_mp.replication.datacenters.marks import copied_reply
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log import checksums, election, replica
@@ -165,14 +166,8 @@ RECOVERY_MUTANTS = {
 
 
 def with_a_scan_as_a_snapshot():
-    """A shard takes the positions of a catch-up's last page, and misses the writes to keys that it had passed."""
-    advance = CatchUp._advance
-
-    def advancing(self, own, values):
-        own.results[own.sources[0][0].remote.place] = values.seen
-        return advance(self, own, values)
-
-    return mock.patch.object(CatchUp, "_advance", advancing)
+    """A shard takes no merge history with the values, so it applies the writes of the time of the scan twice."""
+    return mock.patch.object(arrivals, "copied_reply", lambda key, _, lifetime: copied_reply(key, None, lifetime))
 
 
 def without_supply_by_a_third():

@@ -87,7 +87,12 @@ def _damaged(name, *, is_datacenter=False, is_noticed=True):
         run.damage(machines, DAMAGES[name])
         for disk in (disk for one in machines for disk in one.disks.values()):
             disk.is_copy &= is_noticed
-        return lambda: run.switch_on(machines)
+
+        def end():
+            run.switch_on(machines)
+            run.burst(count=20)  # a catch-up is short, so it gets writes to race with
+
+        return end
 
     return begin
 
@@ -153,7 +158,7 @@ class Outage:
         self.keys = [Key(b"%c%d" % (b"nls"[number % 3], number), [None]) for number in range(KEYS)]
         self.copies = {}
         self.is_only_fault = False
-        self._kinds = rng.sample(sorted(WRITES), 3)
+        self._kinds = ["counter", *rng.sample(sorted(WRITES), 2)]
         self._uniques = itertools.count(1)
         self._is_paused, self._asking = False, 0
 
