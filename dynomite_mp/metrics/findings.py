@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, LOSS
+from dynomite_mp.ipc.bulletin import CATCHING_UP, LOSS, UNSYNCED
 from dynomite_mp.metrics.coverage import SERVING
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -365,4 +365,5 @@ def _notices(survey: Survey) -> Iterator[Finding]:
         for text in report.alerts:
             by_text.setdefault(text, []).append(name)
     for text, names in by_text.items():
-        yield Finding(NOTE, "notice", f"{_named(survey, names)}: {text}", "The node's log has more.", tuple(names))
+        severity, check = (WARNING, "disk") if text.startswith(UNSYNCED) else (NOTE, "notice")
+        yield Finding(severity, check, f"{_named(survey, names)}: {text}", "The node's log has more.", tuple(names))

@@ -199,8 +199,6 @@ class Follower:
                 self._hand_over = HandOver(self._around, self._shard, copy, self.leader, outline, fork)
             if not self._hand_over.is_done:
                 return self._hand_over.next_job()
-            if copy.ballot.unmerged_from:  # its sequence numbers are about to be used again
-                copy.promise(unmerged_origin=self._around.host.nonce())
             self._hand_over, self._has_handed_over = None, True
         if not needs_sync:
             return self._join(outline, fork)
@@ -222,6 +220,7 @@ class Follower:
 
     def _roll_back(self, fork: int) -> Job[None]:
         self._around.host.count("log_rollbacks")
+        self._renew_origin()
         yield from self._copy.roll_back(fork)
         self._lower_unmerged(fork)
 
@@ -248,6 +247,11 @@ class Follower:
         self._outline, self._has_keys, self.is_matched, self.needs_sync = None, None, True, False
         self._resume()
 
+    def _renew_origin(self) -> None:
+        """The sequence numbers of the entries that it has handed over are about to be used again."""
+        if self._has_handed_over and self._copy.ballot.unmerged_from:
+            self._copy.promise(unmerged_origin=self._around.host.nonce())
+
     def _lower_unmerged(self, last: int) -> None:
         """The leader has those writes now, but it can still be replaced before it commits them."""
         if self._copy.ballot.unmerged_from > last + 1:
@@ -264,6 +268,7 @@ class Follower:
         log.warning("shard %s: %s begins", self._shard.name, "a full sync" if is_full else "a sync of the changed keys")
         self._around.host.count("log_full_syncs", is_full)
         self._around.has_news = True
+        self._renew_origin()
         dirty = () if is_full else list(copy.dirty)
         copy.mark_lost(Remains.PART)
         self._copier.stop()
@@ -295,7 +300,7 @@ class Follower:
         ballot = copy.ballot
         if ballot.unmerged_from and copy.commit >= self._joined_at:
             self._forget_unmerged()
-        if not ballot.remembers and copy.clean >= self._joined_at:
+        if not ballot.remembers and copy.clean >= self._joined_at and copy.log.term == self.epoch:
             copy.promise(remembers=True)
         if self._around.now_ms > self._trimmed_ms + TRIM_MS:
             self._trimmed_ms = self._around.now_ms

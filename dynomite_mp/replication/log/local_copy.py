@@ -16,10 +16,10 @@ Invariants:
 """
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import astuple, dataclass, replace
-from typing import Any, Final, NamedTuple, TypeVar
+from dataclasses import replace
+from typing import Any, Final
 
 from dynomite_mp.datastore.interface import (
     FUNCTIONS,
@@ -29,15 +29,15 @@ from dynomite_mp.datastore.interface import (
     Job,
     JournalledRecord,
 )
-from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of, pack
+from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
-from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
+from dynomite_mp.replication.log.checksums import checksum_of
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
 from dynomite_mp.replication.log.ports import Disk, Limits
+from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in, with_checksum
 
 log = logging.getLogger("dynomite_mp.io")
 
-FORMAT: Final = 2
 ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
 EXPIRED: Final = RESERVED + b"expired:"
@@ -49,65 +49,8 @@ PAGE_KEYS: Final = 1000
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
-T = TypeVar("T")
 Dirty = dict[bytes, int]
 """The first entry that each key does not reflect, lowest first."""
-
-
-class Record(NamedTuple):
-    """The stored position."""
-
-    format: int
-    log_id: int
-    term: int
-    seq: int
-    previous: int
-    """The sequence number before the transaction that wrote this record."""
-    journal: Sequence[bytes]
-    """The keys of that transaction. They are dirty if the log has not got its entries."""
-    contents: int
-    dirty: dict[bytes, int]
-    origins: dict[int, int]
-    remains: int = Remains.PART
-    ahead: Position = START
-    """A position that the keys have reached and the log may not show: that behind a transaction that the log lacks, or
-    with a negative term, that before the isolated leader's entries."""
-    clock_ms: int = 0
-    """The highest reading of the machine's clock since it was last set back."""
-    expired_ms: int = 0
-    """Keys with deadlines up to this time may have expired early; 0: none."""
-
-
-@dataclass(frozen=True, slots=True)
-class Ballot:
-    log_id: int = 0
-    """Tells this log from one that was started elsewhere. 0 until an entry is known to be committed."""
-    epoch: int = 0
-    voted_for: str = ""
-    is_member: bool = False
-    """False on a new disk, until the replica knows the highest epoch that it can have voted in."""
-    remembers: bool = False
-    """It knows what it has acknowledged. False while its files may be incomplete, until it has caught up."""
-    floor: Position = START
-    """It has acknowledged entries up to here, whatever it holds now."""
-    is_founder: bool = False
-    """It voted when no replica had a position, so its keys belong to this cluster and are still to be merged."""
-    unmerged_from: int = 0
-    """The first entry whose replies did not wait for a majority; 0: none."""
-    unmerged_origin: int = 0
-    """The origin under which those entries are handed to a leader."""
-    base: int = 0
-    """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
-    decision: Decision = Decision()  # noqa: RUF009  # it is immutable
-    has_lost_writes: bool = False
-    """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
-    clock_ms: int = 0
-    """The highest reading around a jump of the machine's clock, until the Record has it."""
-    is_partly_synced: bool = False
-    """As in the Record, which the datastore can lose while it keeps the keys."""
-
-    def stored(self) -> bytes:
-        return sealed((FORMAT, *astuple(self)))
 
 
 class LocalCopy:
@@ -150,8 +93,8 @@ class LocalCopy:
 
     def _load_ballot(self) -> Ballot:
         stored = self._disk.load("ballot")
-        if ballot := _made(Ballot, unsealed(stored), "the ballot file"):
-            return replace(ballot, decision=Decision(*ballot.decision))
+        if ballot := ballot_in(stored):
+            return ballot
         if not (stored or self.log.last):
             return Ballot()
         log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", self.name)
@@ -261,7 +204,7 @@ class LocalCopy:
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
     ) -> bytes:
         ahead = self._ahead if term > 0 else max(self._ahead, self.log.position_at(seq))
-        return pack((
+        return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms,
         ))  # fmt: skip
@@ -291,7 +234,7 @@ class LocalCopy:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
         than `latest_ms`."""
         stored = yield from self.datastore.open()
-        record = _made(Record, unsealed(stored), "the stored position")
+        record = record_in(stored)
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
         is_foreign = record is not None and 0 not in (record.log_id, self.ballot.log_id)
@@ -479,15 +422,3 @@ def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:
     return dirty if len(dirty) <= DIRTY_KEYS_STORED else {ALL_KEYS: next(iter(dirty.values()))}
-
-
-def _made(kind: Callable[..., T], fields: tuple[Any, ...] | None, what: str) -> T | None:
-    """Build a Ballot or a Record from its stored fields. Return None if those are missing or damaged."""
-    if not fields or not isinstance(fields[0], int):
-        return None
-    if fields[0] > FORMAT:
-        raise DatastoreTrouble(f"{what} is of a later release", "run the release that wrote it")
-    try:
-        return kind(*fields[kind is Ballot :])
-    except TypeError:
-        return None

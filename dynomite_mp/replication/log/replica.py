@@ -26,6 +26,7 @@ from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Status, Vote, VoteRequest, known
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
+from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, lacks_values
 from dynomite_mp.replication.log.election import (
     Verdict,
     awaited,
@@ -585,6 +586,8 @@ class Replica:
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._around.me, self._around.now_ms
+        if isinstance(role, InterimLeader) and role.is_done(statuses):
+            return False
         is_alone = len(statuses) < self.shard.majority
         if role.term > 0 and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
             log.warning("shard %s: this leader has lost its majority", self.shard.name)
@@ -663,20 +666,28 @@ class Replica:
         assert self._votes is not None
         me, epoch = self._around.me, self.copy.ballot.epoch
         if outcome := self._verdict(me, {**self._votes, me: own}):
+            successor = better_holder(self.copy, self._votes) if outcome is Verdict.UNCLEAN else ""
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 commit = max(status.commit for status in (own, *self._votes.values()))
                 if commit > max(own.position, own.reach) and not self._around.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
+                elif self.copy.dirty and not (successor or self._around.limits.is_cache):
+                    self._chores.append(self._report_lacking_values(commit[1]))
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
-            self._set_role(leader := Leader(self._around, self.shard, self.copy, self.source, epoch))
+            parts = self._around, self.shard, self.copy, self.source, epoch
+            self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             leader.is_unclean = outcome is Verdict.UNCLEAN
             self._set_leader(me)
         elif self._around.now_ms > self._campaign_ends_ms:
             self._votes = None
+
+    def _report_lacking_values(self, commit: int) -> Job[None]:
+        if (yield from lacks_values(self.copy, commit, self._host.commands, self._around.wall_ms())):
+            self.copy.promise(has_lost_writes=True)
 
     def _set_role(self, role: Leader | Follower | None) -> None:
         if role is not self.role:

@@ -9,15 +9,15 @@ import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, pack
+from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.origins import LOG_BITS, RemoteShard, origin_of, overlaps
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
-from dynomite_mp.replication.log.local_copy import FORMAT, Ballot, Record
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 
@@ -63,7 +63,7 @@ def _log_id(cluster_map: ClusterMap) -> int:
 
 def empty_record(cluster_map: ClusterMap) -> bytes:
     """Stored before the copy. If the datastore loses the first record, its keys are then not of unknown origin."""
-    return pack(Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}, Remains.PART))
+    return Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}, Remains.PART).stored()
 
 
 def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int]) -> bytes:
@@ -76,7 +76,7 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
     }
     place = RemoteShard(datacenter, shard).place
     origins |= {HOME | place << LOG_BITS | rule: move for rule, move in sorted(homes.items())}
-    return pack(Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins))
+    return Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins).stored()
 
 
 def missed_ballot() -> bytes:

@@ -18,6 +18,7 @@ from typing import Final
 
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.config.values import DatastorePersistence
+from dynomite_mp.ipc.bulletin import UNSYNCED
 from dynomite_mp.workers.base import WorkerContext
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -45,7 +46,7 @@ class FileSync:
         self._pause_s = pause_s
         self._directory = data_dir / folder
         self._files = files
-        self._trouble = ""
+        self._trouble = self.alert = ""
         self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
         self._mark = data_dir / MARK
 
@@ -70,6 +71,8 @@ class FileSync:
             if trouble and trouble != self._trouble:
                 log.error("what the datastore writes may not be on the disk: %s", trouble)
             self._trouble = trouble
+            if trouble:  # a later success proves nothing, because Linux drops the pages of a failed sync
+                self.alert = f"{UNSYNCED}: {trouble}; check it, and restart the node"
 
     def sync(self) -> str:
         """Sync every file that has changed. Return a description of the last error, or ""."""

@@ -65,6 +65,7 @@ class ReplicationWorker(Worker):
         self.calls = PeerCalls(self._loop, context.port.slab, self._ways)
         self._syncs: list[asyncio.Task[None]] = []
         self._file_sync = file_sync_of(context)
+        self._log_sync = FileSync(context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
         self._views = ClusterViews(config, context.data_dir)
         self._topology = self._views.view.topology
         self._fanout: FanoutProcess | None = None
@@ -131,8 +132,7 @@ class ReplicationWorker(Worker):
         self._swap(self._topology)
         if stored_phase.read(self.context.data_dir).fans_out:
             self._begin_fanout()
-        files = FileSync(self.context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
-        self._syncs.append(self._loop.create_task(files.run()))
+        self._syncs.append(self._loop.create_task(self._log_sync.run()))
         if self._file_sync is not None:
             self._syncs.append(self._loop.create_task(self._file_sync.run()))
 
@@ -164,7 +164,8 @@ class ReplicationWorker(Worker):
             self._fanout.tick()
         self.repairs.tick()
         self._peer_poll.tick()
-        bulletin = Bulletin((), self._peer_poll.rows(), repairs=self.repairs.rows())
+        alerts = tuple(one.alert for one in (self._log_sync, self._file_sync) if one is not None and one.alert)
+        bulletin = Bulletin((), self._peer_poll.rows(), repairs=self.repairs.rows(), alerts=alerts)
         self.slab.post(encode(bulletin if self._fanout is None else self._fanout.report(bulletin)))
 
     def drain_ring(self, sender: Endpoint, ring: SpscRing) -> int:

@@ -13,7 +13,7 @@ from pathlib import Path
 from dynomite_mp.disk import journal
 from dynomite_mp.protocol.log.entries import RESERVED, pack, unpack
 from dynomite_mp.protocol.log.messages import Contents
-from dynomite_mp.replication.log.local_copy import Record
+from dynomite_mp.replication.log.stored_state import Record
 from tests.kit.cluster import many
 from tests.kit.load.disk_store import DiskStore, running_store
 from tests.kit.nodes import wait_for

@@ -17,8 +17,8 @@ from collections import Counter
 from random import Random
 
 from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.stored_state import record_in
 
 from . import runs
 from .disk import flipped
@@ -46,7 +46,7 @@ def _new_disk(run, machine):
 
 def _new_data_dir(run, machine):
     """Keys without a position would be foreign then."""
-    if all(RESERVED + name.encode() in machine.store.keys.values for name in _replica_disks(machine)):
+    if all(record_in(machine.store.keys.values.get(RESERVED + name.encode())) for name in _replica_disks(machine)):
         machine.disks = {}
 
 
@@ -69,6 +69,13 @@ def _lost_position(run, machine):
     for name, disk in _replica_disks(machine).items():
         if disk.logs["entries"].last:
             machine.store.keys.delete(RESERVED + name.encode())
+
+
+def _flipped_position(run, machine):
+    values = machine.store.keys.values
+    for name, disk in _replica_disks(machine).items():
+        if disk.logs["entries"].last and (key := RESERVED + name.encode()) in values:
+            values[key] = flipped(values[key], run.rng)
 
 
 def _power_failure(run, machine):
@@ -108,6 +115,7 @@ DAMAGES = {
     "older_datastore": _older_datastore,
     "older_machine": _older_machine,
     "lost_position": _lost_position,
+    "flipped_position": _flipped_position,
     "power": _power_failure,
     "flipped_entry": _flipped_entry,
     "damaged_file": _damaged_file,
@@ -325,7 +333,7 @@ class Disaster:
                 return
         for machine in self.world.machines.values():
             for name, replica in machine.node.replicas.items():
-                record = unsealed(machine.store.keys.values.get(RESERVED + name.encode()))
+                record = record_in(machine.store.keys.values.get(RESERVED + name.encode()))
                 if record and 0 < record[1] != replica.copy.ballot.log_id and "FLUSHALL" in replica.trouble:
                     self.note("the operator empties", machine.member)  # it has a snapshot of that earlier cluster
                     self.switch_off(machine)

@@ -9,9 +9,9 @@ import itertools
 from collections import Counter
 from dataclasses import dataclass
 
-from dynomite_mp.protocol.log.entries import RESERVED, unpack
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Contents
-from dynomite_mp.replication.log.local_copy import Record
+from dynomite_mp.replication.log.stored_state import record_in
 from tests.kit.operations import Outcome, Transaction
 
 LISTS = 3
@@ -128,5 +128,5 @@ class Ledger:
 
 def is_whole(machine, shard):
     stored = machine.store.keys.values.get(RESERVED + shard.name.encode())
-    record = stored and Record(*unpack(stored))
+    record = record_in(stored)
     return bool(record) and record.contents == Contents.EXACT and not record.dirty

@@ -23,8 +23,8 @@ from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Contents, Decide
 from dynomite_mp.replication.datacenters.catch_up import FILL
 from dynomite_mp.replication.log.checksums import unsealed
-from dynomite_mp.replication.log.local_copy import Record
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.stored_state import Record
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Outcome
 

@@ -5,6 +5,7 @@ import pytest
 from dynomite_mp.protocol.log.messages import Append, opened, pieces_of
 from dynomite_mp.replication.copy import PAGE_BYTES_MOST, Source
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from tests.kit.operations import Outcome
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
@@ -78,3 +79,31 @@ def test_a_leader_that_copies_a_large_value_may_be_silent_for_longer(size_bytes,
 def test_a_frame_in_pieces_is_the_same_frame():
     append = Append(3, 2**40, (b"one", b"x" * 70_000), 7, 5, 1)
     assert opened(b"".join(pieces_of("sender", "shard", append))) == ("sender", [("shard", append)])
+
+
+def test_no_flipped_bit_makes_another_position():
+    stored_bytes = Record(FORMAT, 2**50, 1, 6, 5, (b"k",), 0, {}, {2**41: 3}).stored()
+    flips = ((at, 1 << bit) for at in range(len(stored_bytes)) for bit in range(8))
+    damaged = (stored_bytes[:at] + bytes([stored_bytes[at] ^ mask]) + stored_bytes[at + 1 :] for at, mask in flips)
+    assert record_in(stored_bytes).seq == 6 and not any(map(record_in, damaged))
+
+
+@pytest.mark.parametrize(("has_whole_replica", "is_kept", "is_reported"), [(1, 1, 0), (0, 1, 1), (0, 0, 0)])
+def test_a_replay_after_a_deadline_deletes_no_key_silently(has_whole_replica, is_kept, is_reported):
+    world = started()
+    a, b, c = machines = leader_first(world)
+    world.run(0.5)
+    older = {machine: machine.store.snapshot() for machine in machines}
+    for text in ("RPUSH order book", "PEXPIRE order 500", "RPUSH order paid", *["PERSIST order"] * is_kept, "INCR n"):
+        ask(a, *text.split(), **QUORUM)
+    world.run(1)
+    c.kill()
+    ask(a, "INCR", "n", **QUORUM)
+    for machine in machines[: 3 - has_whole_replica]:
+        machine.kill()
+        machine.store.keys = older[machine]
+    for machine in machines:
+        machine.start()
+    settle(world)
+    assert (stored(b, "n"), stored(b, "order")) == (b"2", [b"book", b"paid"] if has_whole_replica else None)
+    assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported

@@ -1,10 +1,14 @@
 """The datastore's append-only file reaches the disk, whatever the datastore calls it."""
 
+import asyncio
 import os
 from pathlib import Path
 
+import pytest
+
 from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
+from dynomite_mp.ipc.bulletin import UNSYNCED
 from dynomite_mp.workers.replication import file_sync
 from dynomite_mp.workers.replication.file_sync import FileSync
 
@@ -52,3 +56,17 @@ def test_a_full_disk_stops_no_node(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(file_sync, "MARK", "no such folder/mark")
     assert not FileSync(tmp_path, FILES).begin()
     assert "cannot be written" in caplog.text
+
+
+def test_a_failed_sync_stays_an_alert_after_a_later_success(tmp_path, monkeypatch):
+    sync, results = FileSync(tmp_path, FILES, pause_s=0), iter(("a.aof: Input/output error", ""))
+
+    def next_result():
+        if (result := next(results, None)) is None:
+            raise EOFError
+        return result
+
+    monkeypatch.setattr(sync, "sync", next_result)
+    with pytest.raises(EOFError):
+        asyncio.run(sync.run())
+    assert sync.alert.startswith(UNSYNCED) and "Input/output error" in sync.alert

@@ -1,0 +1,77 @@
+"""The winner of an unclean election that has the longest log, but not the values of all its keys.
+
+That happens when a datastore replays the log after a deadline has passed. A leader would restate those keys, and so
+replace them at a replica that still has them. So the winner only passes its log on to that replica, which then leads.
+"""
+
+from collections.abc import Mapping
+
+from dynomite_mp.datastore.interface import Commands, Job
+from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED
+from dynomite_mp.protocol.log.messages import Contents, Requests, Status
+from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+
+def better_holder(copy: LocalCopy, others: Mapping[str, Status]) -> str:
+    """Return the replica that has values which this one lacks, and can catch up from its log; or nothing."""
+    if not (copy.has_position and copy.clean < copy.log.last) or copy.ballot.unmerged_from or copy.log.term < 0:
+        return ""
+    able = [one for one, status in others.items() if status.position > copy.position and _can_catch_up(copy, status)]
+    return max(able, key=lambda one: others[one].position, default="")
+
+
+def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
+    term, seq = status.position
+    is_fit = status.can_lead and status.contents <= Contents.AHEAD and not (status.unmerged or status.is_founder)
+    return is_fit and not status.sync and copy.log.first <= seq + 1 <= copy.log.last and copy.log.term_at(seq) == term
+
+
+class InterimLeader(Leader):
+    """Makes no entry, commits nothing and admits no sync. Requests wait for its successor."""
+
+    def __init__(
+        self, around: Surroundings, shard: Shard, copy: LocalCopy, source: Source, term: int, successor: str
+    ) -> None:
+        super().__init__(around, shard, copy, source, term)
+        self._successor = successor
+        self._first = UNLIMITED
+
+    @property
+    def readable(self) -> tuple[str, ...]:
+        return ()
+
+    def is_done(self, statuses: Mapping[str, Status]) -> bool:
+        """Whether its successor has the whole log, or cannot get it."""
+        return self._successor not in statuses or not _can_catch_up(self._copy, statuses[self._successor])
+
+    def note_statuses(self, statuses: dict[str, Status]) -> None:
+        pass
+
+    def on_requests(self, sender: str, message: Requests) -> None:
+        pass
+
+    def next_job(self) -> Job[None] | None:
+        """Only the successor may reload keys. Any other replica would then look as whole as that one."""
+        self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
+        return self._source.next_job()
+
+
+def lacks_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
+    """Return whether a key that is dirty since a committed entry should still exist, as far as the log tells."""
+    deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit}
+    if ALL_KEYS in deadlines:
+        return False  # the record has not kept which keys those are, and most have merely expired
+    deadlines = {key: deadline for key, deadline in deadlines.items() if not key.startswith(RESERVED)}
+    for page in copy.log.pages(copy.clean) if deadlines else ():
+        for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
+            deadlines |= {key: entry.present[key] for key in deadlines.keys() & entry.present}
+            for kind, _, keys, command, _, deadline in (write for one in entry.operations for write in one[4]):
+                if deadline > 0 or kind == OVERWRITE or (command and commands.sets_deadline(command)):
+                    deadlines |= dict.fromkeys(deadlines.keys() & keys, deadline)
+        yield from copy.datastore.pause()
+    return any(not 0 < deadline <= now_ms for deadline in deadlines.values())

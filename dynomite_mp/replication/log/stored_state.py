@@ -1,0 +1,108 @@
+"""What a replica stores beside its log: the Record in its datastore, and the Ballot in a file."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import astuple, dataclass, replace
+from typing import Any, Final, NamedTuple, TypeVar
+
+from dynomite_mp.datastore.interface import DatastoreTrouble
+from dynomite_mp.protocol.log.entries import START, Position, pack
+from dynomite_mp.protocol.log.messages import Decision, Remains
+from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+
+FORMAT: Final = 2
+CHECKSUM_BYTES: Final = 4
+T = TypeVar("T")
+
+
+class Record(NamedTuple):
+    """The stored position."""
+
+    format: int
+    log_id: int
+    term: int
+    seq: int
+    previous: int
+    """The sequence number before the transaction that wrote this record."""
+    journal: Sequence[bytes]
+    """The keys of that transaction. They are dirty if the log has not got its entries."""
+    contents: int
+    dirty: dict[bytes, int]
+    origins: dict[int, int]
+    remains: int = Remains.PART
+    ahead: Position = START
+    """A position that the keys have reached and the log may not show: that behind a transaction that the log lacks, or
+    with a negative term, that before the isolated leader's entries."""
+    clock_ms: int = 0
+    """The highest reading of the machine's clock since it was last set back."""
+    expired_ms: int = 0
+    """Keys with deadlines up to this time may have expired early; 0: none."""
+    checksum: bytes = b""
+    """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
+
+    def stored(self) -> bytes:
+        return with_checksum(self[:-1])
+
+
+@dataclass(frozen=True, slots=True)
+class Ballot:
+    log_id: int = 0
+    """Tells this log from one that was started elsewhere. 0 until an entry is known to be committed."""
+    epoch: int = 0
+    voted_for: str = ""
+    is_member: bool = False
+    """False on a new disk, until the replica knows the highest epoch that it can have voted in."""
+    remembers: bool = False
+    """It knows what it has acknowledged. False while its files may be incomplete, until it has caught up."""
+    floor: Position = START
+    """It has acknowledged entries up to here, whatever it holds now."""
+    is_founder: bool = False
+    """It voted when no replica had a position, so its keys belong to this cluster and are still to be merged."""
+    unmerged_from: int = 0
+    """The first entry whose replies did not wait for a majority; 0: none."""
+    unmerged_origin: int = 0
+    """The origin under which those entries are handed to a leader."""
+    base: int = 0
+    """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
+    decision: Decision = Decision()  # noqa: RUF009  # it is immutable
+    has_lost_writes: bool = False
+    """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
+    clock_ms: int = 0
+    """The highest reading around a jump of the machine's clock, until the Record has it."""
+    is_partly_synced: bool = False
+    """As in the Record, which the datastore can lose while it keeps the keys."""
+
+    def stored(self) -> bytes:
+        return sealed((FORMAT, *astuple(self)))
+
+
+def with_checksum(fields: tuple[Any, ...]) -> bytes:
+    """Encode the other fields of a Record."""
+    content = pack((*fields, bytes(CHECKSUM_BYTES)))[:-CHECKSUM_BYTES]
+    return content + checksum_of(content).to_bytes(CHECKSUM_BYTES, "little")
+
+
+def record_in(stored: bytes | None) -> Record | None:
+    """Return None if it is missing or damaged. Format 1 has no checksum."""
+    fields = unsealed(stored)
+    if stored and fields and len(fields) == len(Record._fields):
+        content, checksum = stored[:-CHECKSUM_BYTES], int.from_bytes(stored[-CHECKSUM_BYTES:], "little")
+        fields = fields if is_intact(content, checksum) else None
+    return _made(Record, fields, "the stored position")
+
+
+def ballot_in(stored: bytes | None) -> Ballot | None:
+    """Return None if it is missing or damaged."""
+    ballot = _made(Ballot, unsealed(stored), "the ballot file")
+    return ballot and replace(ballot, decision=Decision(*ballot.decision))
+
+
+def _made(kind: Callable[..., T], fields: tuple[Any, ...] | None, what: str) -> T | None:
+    """Build a Ballot or a Record from its stored fields. Return None if those are missing or damaged."""
+    if not fields or not isinstance(fields[0], int):
+        return None
+    if fields[0] > FORMAT:
+        raise DatastoreTrouble(f"{what} is of a later release", "run the release that wrote it")
+    try:
+        return kind(*fields[kind is Ballot :])
+    except TypeError:
+        return None
