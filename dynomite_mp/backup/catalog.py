@@ -240,6 +240,9 @@ def prune(
     """Delete all but the newest intact backups of each cluster, and abandoned ones. Return their names."""
     assert keep >= 1
     listed, surplus, doomed = list_backups(location), set[str](), []
+    for link in [one for one in listed if location.is_link(one.name)]:  # its owner may need it, or delete it
+        progress.note(f"{link.name} is kept but not counted, because it is a link to a folder elsewhere")
+        listed.remove(link)
     manifests = [one.manifest for one in listed if one.manifest]
     for manifest in filter(_is_from_future, manifests):
         progress.note(f"{manifest.name} is kept but not counted, because it is dated in the future; check the clocks")

@@ -9,7 +9,8 @@ has no write from after it, and never half of a transaction. All marks come from
 are the times of a segment's first and last mark, or 0 if it has none.
 
 A source that is partitioned, or whose keys have moved, goes on giving marks until the next check finds that out. So a
-failed check ends the span at the last check that passed.
+failed check ends the span at the last check that passed. A node needs a moment to notice that its datastore has lost
+keys, so a full sync ends the span one check earlier.
 """
 
 import contextlib
@@ -22,9 +23,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.backup.cluster import Access, Cluster, Member
+from dynomite_mp.backup.cluster import Access, Cluster, Member, Report
 from dynomite_mp.backup.connection import Unavailable
 from dynomite_mp.backup.create import CreateOptions, Creation, doubts, has_other_tokens, objections, record_time
+from dynomite_mp.backup.currency import has_begun_sync
 from dynomite_mp.backup.location import Location
 from dynomite_mp.backup.manifest import LAST_MS, BackupFile, Manifest, joined, parsed
 from dynomite_mp.backup.progress import Progress, now_ms, time_text
@@ -218,6 +220,8 @@ class ContinuousBackup:
         self._location, self._options, self._progress = location, options, progress
         self._recorders: list[_Recorder] = []
         self._current_ms = 0  # when the last check began that the sources have passed
+        self._earlier_ms = 0  # the same for the check before it
+        self._reports: dict[Member, Report] = {}  # of the sources, from before their snapshots
 
     def run(self, stopping: threading.Event, base_interval_s: float) -> None:
         try:
@@ -256,7 +260,8 @@ class ContinuousBackup:
             self._check_if_recording()
         finally:
             self._stop_recorders()  # only now, so that the spans of the two backups meet
-            self._recorders, self._current_ms = recorders, began_ms
+            self._recorders, self._reports = recorders, creation.reports
+            self._earlier_ms = self._current_ms = began_ms
             self.manifests.append(manifest)
         record_time(self._cluster, manifest.started_ms, self._progress)
 
@@ -298,19 +303,23 @@ class ContinuousBackup:
         manifest, began_ms, reports = self.manifests[-1], now_ms(), self._cluster.reports()
         answered = {member: report for member, report in reports.items() if isinstance(report, dict)}
         if any(has_other_tokens(manifest, report) for report in answered.values()):
-            self._end_span(manifest)
+            self._end_span(manifest, self._current_ms)
             return "the topology has changed"
         sources = [recorder.member for recorder in self._recorders]
+        for member in () if self._options.allows_stale else sources:
+            if has_begun_sync(self._reports[member], answered.get(member, {})):
+                self._end_span(manifest, self._earlier_ms)
+                return f"{member.address} has begun a full sync"
         found = {} if self._options.allows_stale else doubts(self._cluster, sources) | objections(reports)
         if not (stale := [member for member in sources if member in found]):
-            self._current_ms = began_ms
+            self._earlier_ms, self._current_ms = self._current_ms, began_ms
             return ""
         if not answered.keys().isdisjoint(stale):  # a node that is gone has given no more marks
-            self._end_span(manifest)
+            self._end_span(manifest, self._current_ms)
         return f"{stale[0].address} is stale: {found[stale[0]]}"
 
-    def _end_span(self, manifest: Manifest) -> None:
+    def _end_span(self, manifest: Manifest, until_ms: int) -> None:
         try:
-            self._location.write(f"{_folder(manifest, manifest.files[0])}/current-until-{self._current_ms}", [b""])
+            self._location.write(f"{_folder(manifest, manifest.files[0])}/current-until-{until_ms}", [b""])
         except BackupError as error:
-            self._progress.note(f"{manifest.name} may be stale after {time_text(self._current_ms)}: {error}")
+            self._progress.note(f"{manifest.name} may be stale after {time_text(until_ms)}: {error}")

@@ -22,6 +22,7 @@ from typing import Final
 
 from dynomite_mp.backup.cluster import ASKED_AT_ONCE, Cluster, Member, Report, members_of
 from dynomite_mp.backup.connection import Connection
+from dynomite_mp.backup.currency import has_begun_sync
 from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.location import Location, LocationError
 from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, Ranges, check_name, write_manifest
@@ -63,6 +64,10 @@ def objections(reports: Mapping[Member, Report | BackupError]) -> dict[Member, s
                 found[member] = "other nodes hold writes that it has missed"
             elif row["for"] == f"datacenter {member.datacenter}" and row["is_dirty"]:
                 found[member] = "its datacenter has missed writes and needs a repair"
+    keeping = [m for m, one in answered.items() if one.get("datastore_ids") and one.get("evicted_keys") is None]
+    for member in (m for m, one in answered.items() if one.get("evicted_keys") is not None):
+        if any(other.datacenter == member.datacenter and other.rack != member.rack for other in keeping):
+            found[member] = "its datastore evicts keys, and that of another rack does not"
     found |= {member: f"it is {report['state']}" for member, report in answered.items() if report["state"] != "NORMAL"}
     return found
 
@@ -105,6 +110,8 @@ class Creation:
 
     def __init__(self, cluster: Cluster, location: Location, options: CreateOptions, progress: Progress) -> None:
         self.replicas: dict[str, tuple[Member, Replica]] = {}
+        self.reports: dict[Member, Report] = {}
+        """What each source had answered when it was first chosen."""
         self._cluster, self._location, self._options, self._progress = cluster, location, options, progress
         if cluster.settings.get("is_outside"):  # such a node may know only itself, and have an empty datastore
             raise BackupError(
@@ -218,6 +225,7 @@ class Creation:
             asked |= unasked
         for member in sources.keys() & stale.keys():
             self._progress.note(f"the keys of {member.address} may be stale: {stale[member]}")
+        self.reports = {m: one for m, one in reports.items() if m in sources and isinstance(one, dict)} | self.reports
         return sources, stale
 
     def _best(
@@ -303,9 +311,8 @@ class Creation:
                     digest.update(piece)
                     size_bytes += len(piece)
                     yield piece
-                # A datastore that had just restarted would have given us a part of its keys.
-                if not is_stale and (state := self._cluster.report(member)["state"]) != "NORMAL":
-                    raise BackupError(f"{member.address} became {state} while it was read")
+                if not is_stale:
+                    self._check_source(member)
 
             self._location.write(f"{manifest.name}/{name}", pieces())
             if follows and source.replica:
@@ -316,6 +323,14 @@ class Creation:
             {str(database): count for database, count in sorted(source.saved.items())}, size_bytes, digest.hexdigest(),
             started_ms, self._cluster.now_ms(), source.replica.offset if source.replica else 0, is_stale,
         )  # fmt: skip
+
+    def _check_source(self, member: Member) -> None:
+        """A datastore that was restarted or flushed meanwhile may have given only a part of its keys."""
+        report = self._cluster.report(member)
+        if report["state"] != "NORMAL":
+            raise BackupError(f"{member.address} became {report['state']} while it was read")
+        if has_begun_sync(self.reports[member], report):
+            raise BackupError(f"{member.address} began a full sync while it was read")
 
     def _check_topology(self) -> None:
         for report in self._cluster.reports().values():

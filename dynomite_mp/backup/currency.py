@@ -12,6 +12,14 @@ BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync f
 REMOTE_LAG_MS: Final = 30_000
 
 
+def has_begun_sync(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
+    """Return whether a node has begun a full sync between two answers to /backup/node.
+
+    A sync can begin and end between two checks of the node's state, and its datastore lacks keys meanwhile.
+    """
+    return bool(now.get("last_sync")) and now["last_sync"] != before.get("last_sync")
+
+
 def doubt_in(health: Mapping[str, Any]) -> str:
     """Return why the asked node may be missing writes, or ""."""
     nodes = {row["address"]: row for row in health["nodes"]}

@@ -44,6 +44,9 @@ class Location(Protocol):
 
     def folders(self) -> list[str]: ...
 
+    def is_link(self, folder: str) -> bool:
+        """Return whether the folder is a symbolic link, so that its files are kept elsewhere."""
+
     def objects(self, folder: str) -> list[Stored]:
         """List a folder and all folders below it."""
 
@@ -113,6 +116,10 @@ class Directory:
             # A link such as `latest` is no second backup: pruning one of the two names would delete both.
             paths = sorted(filter(Path.is_dir, root.iterdir()), key=lambda path: (not path.is_symlink(), path.name))
             return sorted({path.resolve(): path.name for path in paths}.values())
+
+    def is_link(self, folder: str) -> bool:
+        with self._at(folder) as path:
+            return path.is_symlink()
 
     def objects(self, folder: str) -> list[Stored]:
         found = []
@@ -184,6 +191,9 @@ class Bucket:
     def folders(self) -> list[str]:
         with self._at(""):
             return sorted(self._store.list_with_delimiter()["common_prefixes"])
+
+    def is_link(self, folder: str) -> bool:
+        return False
 
     def objects(self, folder: str) -> list[Stored]:
         with self._at(folder):

@@ -229,3 +229,14 @@ def test_a_time_at_which_the_source_may_have_been_stale_needs_allow_stale(locati
     add_backup(location, "b", 2)
     monkeypatch.setattr(catalog, "_time_at", lambda _: now_ms() + 60_000)
     assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["a"] and not location.objects("a")
+
+
+@pytest.mark.parametrize("linked_ms", [0, 3])
+def test_prune_neither_deletes_nor_counts_a_link_to_a_backup_elsewhere(tmp_path, linked_ms):
+    archive, location = open_location(str(tmp_path / "archive")), open_location(str(tmp_path / "daily"))
+    linked = add_backup(archive, "yearly", linked_ms)
+    add_backup(location, "day1", 1)
+    add_backup(location, "day2", 2)
+    (tmp_path / "daily" / "yearly").symlink_to(tmp_path / "archive" / "yearly")
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["day1"]
+    catalog.verify(location, linked, Progress(), is_deep=False)

@@ -1,0 +1,83 @@
+"""A replica that lacks keys is no source of a backup, even if it is in sync whenever it is asked."""
+
+import pytest
+
+from dynomite_mp.backup import create
+from dynomite_mp.backup.progress import now_ms, time_text
+from tests.kit import rdb_values as kit
+from tests.kit.admin_port import document, get
+from tests.kit.cluster import LAYOUTS, contents, figures, is_normal, running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.transfers import Command, at, fails, succeeds, tool
+
+KEYS = 200
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running_cluster(LAYOUTS["1x3"]) as cluster:
+        with cluster.nodes[0].connect(30) as link:
+            kit.run(link, [("SET", f"key:{number}", number) for number in range(KEYS)])
+        yield cluster
+
+
+@pytest.fixture
+def follower(cluster):
+    cluster.wait_leading()
+    cluster.wait_equal()
+    leader = cluster.leader_of(b"key")
+    return next(node for node in cluster.nodes if node is not leader)
+
+
+def flush_datastore(node):
+    """Return the time of the flush, once the node has all keys again."""
+    syncs = figures(node)["log_full_syncs"]
+    with node.store() as store:
+        store.call("FLUSHALL")
+    flushed_ms = now_ms()
+    wait_for(lambda: figures(node)["log_full_syncs"] > syncs and len(contents(node)) == KEYS, 60, "the full sync")
+    wait_for(lambda: is_normal(node), 60, "the state NORMAL")
+    return flushed_ms
+
+
+def test_a_full_sync_ends_the_change_log(follower, tmp_path):
+    def spans():
+        return [row.get("restorable") for row in tool("backup", "list", tmp_path).get("backups", ())]
+
+    with Command("backup", "create", tmp_path, "--follow", "--interval", 0.1, *at(follower)) as recording:
+        wait_for(lambda: any(spans()), 60, "the change log", poll_s=0.1)
+        flushed = time_text(flush_datastore(follower))
+        wait_for(lambda: any(spans()[1:]), 60, "the next backup", poll_s=0.1)
+        assert recording.stop()["keys"] == KEYS
+    assert flushed in fails("export", tmp_path, tmp_path / "dump.rdb", "--at", flushed)
+
+
+def test_another_rack_is_read_after_a_full_sync_at_the_source(follower, tmp_path, monkeypatch):
+    start, flushes = create._Source.start, [follower]
+
+    def start_and_flush(source, **options):
+        start(source, **options)
+        if flushes:
+            flush_datastore(flushes.pop())
+
+    monkeypatch.setattr(create._Source, "start", start_and_flush)
+    result = succeeds("backup", "create", tmp_path, *at(follower))
+    assert result["keys"] == KEYS and any("began a full sync" in note for note in result["notes"])
+
+
+def test_the_only_replica_that_evicts_is_no_source_and_a_repair_fills_it(follower, tmp_path):
+    def set_eviction(limit, policy):
+        with follower.store() as store:
+            kit.run(store, [("CONFIG", "SET", "maxmemory", limit), ("CONFIG", "SET", "maxmemory-policy", policy)])
+        wait_for(lambda: (document(follower, "/backup/node")["evicted_keys"] is None) == (not limit), 30)
+
+    set_eviction(1 << 30, "allkeys-lru")
+    try:
+        with follower.store() as store:  # as an eviction does
+            store.call("DEL", *(f"key:{number}" for number in range(KEYS // 2)))
+        assert succeeds("backup", "create", tmp_path, *at(follower))["keys"] == KEYS
+        assert "run `repair` there" in get(follower, "/health/cluster")[1]
+    finally:
+        set_eviction(0, "noeviction")
+        repair = follower.command("repair", "--conf", str(follower.conf_path), timeout_s=60)
+    assert repair.returncode == 0 and len(contents(follower)) == KEYS
