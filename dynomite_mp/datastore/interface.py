@@ -172,6 +172,10 @@ class Datastore(Protocol):
     def counts_by_node_clock(self) -> bool:
         """Whether it is given deadlines as seconds from now. Those stay wrong after the node's clock is corrected."""
 
+    @property
+    def can_keep_all_keys(self) -> bool:
+        """Whether a setting can turn its eviction off."""
+
     def yield_when_full(self, has_successor: bool) -> None:
         """With a successor, a leader's transaction that finds no memory raises DatastoreTrouble and has no effect."""
 

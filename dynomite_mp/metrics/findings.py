@@ -29,8 +29,6 @@ DISK_SHARE, DISK_ENOUGH_BYTES = 0.05, 1 << 30
 REMOTE_LAG_MS: Final = 30_000
 CERTIFICATE_S: Final = 14 * 86_400
 BY_DATACENTER: Final = ("read_consistency", "write_consistency")  # datacenters may choose these differently
-SAME_SETTING: Final = "Give these nodes the same setting."
-AFTERWARDS: Final = {"eviction": " If you turn it off at a node, run `repair` there to get its evicted keys back."}
 MIB: Final = 1 << 20
 NOT_LISTENING: Final = os.strerror(errno.ECONNREFUSED)
 SEE_LOG: Final = "Read the node's log for the cause."
@@ -350,7 +348,7 @@ def _settings(survey: Survey) -> Iterator[Finding]:
             rows = sorted(by_value.items(), key=lambda row: -len(row[1]))
             text = f"{setting} differs: " + "; ".join(f"{value!r} at {_named(survey, own)}" for value, own in rows)
             blamed = tuple(name for _, own in rows[1:] for name in own)
-            yield Finding(WARNING, "configuration", text, SAME_SETTING + AFTERWARDS.get(setting, ""), blamed)
+            yield Finding(WARNING, "configuration", text, "Give these nodes the same setting.", blamed)
 
 
 def _versions(survey: Survey) -> Iterator[Finding]:

@@ -59,6 +59,7 @@ class Goal(Enum):
     SYNC = 1  # the replica has no position until it is done
     MERGE = 2  # a founder takes the leader's values
     EXPIRY = 3  # keys with deadlines are compared with the leader's
+    EVICTED = 4  # a replica that has stopped evicting takes the leader's values
 
 
 class Pass(NamedTuple):

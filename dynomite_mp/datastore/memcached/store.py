@@ -50,6 +50,10 @@ class MemcacheStore:
     def counts_by_node_clock(self) -> bool:
         return True
 
+    @property
+    def can_keep_all_keys(self) -> bool:
+        return False
+
     def yield_when_full(self, has_successor: bool) -> None:
         """A full memcached evicts, so its leader stays."""
 

@@ -97,6 +97,10 @@ class RedisStore:
     def counts_by_node_clock(self) -> bool:
         return False
 
+    @property
+    def can_keep_all_keys(self) -> bool:
+        return True
+
     def executor(self) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
         effects = Effects(owns, self._creates_consumers)

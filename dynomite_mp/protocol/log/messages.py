@@ -72,7 +72,7 @@ class Handicap(IntEnum):
     """Why another replica would be a better leader."""
 
     NONE = 0
-    LITTLE_ROOM = 1  # its datastore is nearly or entirely out of memory
+    LITTLE_ROOM = 1  # its datastore is nearly or entirely out of memory, or has evicted keys before
     EXPIRED_EARLY = 2  # its clock was ahead, so keys with deadlines may be missing
 
 

@@ -135,6 +135,7 @@ class Follower:
         if self._hand_over is not None and (job := self._hand_over.next_job()):
             return job
         is_exact = copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
+        is_exact = is_exact and not copy.lacks_evicted_keys
         if self._source.fetches and is_exact and (job := self._source.next_job()):
             return job
         return self._apply() if self._unapplied and self._copier.last_to_apply > copy.log.last else None
@@ -153,6 +154,8 @@ class Follower:
         if is_due and not (copy.expires_early or self._around.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
             copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])
+        if copy.lacks_evicted_keys and copier.goal is Goal.NONE:
+            copier.start(Goal.EVICTED, [Pass()])
         if copier.is_done:
             return self._finish()
         return copier.next_job(may_scan=self.is_admitted or copier.goal is not Goal.SYNC)
@@ -163,6 +166,9 @@ class Follower:
         if goal is Goal.MERGE:
             log.info("shard %s: this replica's keys are merged with the leader's", self._shard.name)
             copy.promise(is_founder=False)
+        elif goal is Goal.EVICTED:
+            log.info("shard %s: the keys that it may have evicted are reloaded", self._shard.name)
+            copy.promise(may_have_evicted=False)
         elif goal is Goal.EXPIRY:
             log.info("shard %s: the keys with deadlines are reloaded", self._shard.name)
             copy.expired_ms = 0

@@ -140,6 +140,11 @@ class LocalCopy:
         return self.contents < Contents.LOST
 
     @property
+    def lacks_evicted_keys(self) -> bool:
+        """Whether keys may be missing, although clients may now rely on all of them."""
+        return self.ballot.may_have_evicted and not self.datastore.evicts
+
+    @property
     def clean(self) -> int:
         if self.contents >= Contents.LOST:
             return 0

@@ -123,7 +123,8 @@ class Replica:
     def _handicap(self) -> Handicap:
         if self.copy.expired_ms or self._clock_error_us > 0:
             return Handicap.EXPIRED_EARLY
-        return Handicap.NONE if self.copy.datastore.has_room else Handicap.LITTLE_ROOM
+        is_fit = self.copy.datastore.has_room and not self.copy.lacks_evicted_keys
+        return Handicap.NONE if is_fit else Handicap.LITTLE_ROOM
 
     def diagnosis(self) -> Diagnosis | None:
         return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
@@ -266,7 +267,7 @@ class Replica:
         self.source.end_scans()
         try:
             yield from copy.open(self._around.wall_ms() + self._around.limits.skew_ms)
-            yield from self._read_datastore_clock()
+            yield from self._note_what_it_may_lose()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
@@ -276,17 +277,19 @@ class Replica:
         """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
-            yield from self._read_datastore_clock()
+            yield from self._note_what_it_may_lose()
             if self._clock_error_us or self.copy.ballot.clock_ms:
                 yield from self.copy.save_clock()
         elif not (yield from self.copy.has_keys()):
             self._is_open = False
             self._set_role(None)
 
-    def _read_datastore_clock(self) -> Job[None]:
+    def _note_what_it_may_lose(self) -> Job[None]:
         if len(self.shard.members) > 1 and self.copy.contents is not Contents.UNKNOWN:  # else no peer has its keys
             yield from self.copy.read_datastore_clock(self._around.limits.skew_ms)
             self._around.has_news |= bool(self.copy.expired_ms)
+            if self.copy.datastore.evicts and self.copy.datastore.can_keep_all_keys:
+                self.copy.promise(may_have_evicted=True)
 
     def reload(self, keys: Sequence[bytes]) -> None:
         """Its datastore's values of these keys are in doubt. A follower takes the leader's, and a leader sends its
@@ -579,7 +582,7 @@ class Replica:
             self._set_role(Follower(self._around, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._around.me or not self._around.peers.is_current(leader)
-        is_trusted = not (self._clock_error_us or self.copy.expired_ms)
+        is_trusted = not (self._clock_error_us or self.copy.expired_ms or self.copy.lacks_evicted_keys)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)

@@ -70,6 +70,8 @@ class Ballot:
     """The highest reading around a jump of the machine's clock, until the Record has it."""
     is_partly_synced: bool = False
     """As in the Record, which the datastore can lose while it keeps the keys."""
+    may_have_evicted: bool = False
+    """Its datastore has had a policy that evicts, and it has not reloaded its keys since."""
 
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))

@@ -4,8 +4,10 @@ import pytest
 
 from dynomite_mp.backup import create
 from dynomite_mp.backup.progress import now_ms, time_text
+from dynomite_mp.replication.log.stored_state import ballot_in
+from tests.kit import damage
 from tests.kit import rdb_values as kit
-from tests.kit.admin_port import document, get
+from tests.kit.admin_port import document
 from tests.kit.cluster import LAYOUTS, contents, figures, is_normal, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import Command, at, fails, succeeds, tool
@@ -65,7 +67,11 @@ def test_another_rack_is_read_after_a_full_sync_at_the_source(follower, tmp_path
     assert result["keys"] == KEYS and any("began a full sync" in note for note in result["notes"])
 
 
-def test_the_only_replica_that_evicts_is_no_source_and_a_repair_fills_it(follower, tmp_path):
+def may_have_evicted(node):
+    return ballot_in(damage.log_files(node, "ballot")[0].read_bytes()).may_have_evicted
+
+
+def test_the_only_replica_that_evicts_is_no_source_and_gets_its_keys_back(follower, tmp_path):
     def set_eviction(limit, policy):
         with follower.store() as store:
             kit.run(store, [("CONFIG", "SET", "maxmemory", limit), ("CONFIG", "SET", "maxmemory-policy", policy)])
@@ -76,8 +82,7 @@ def test_the_only_replica_that_evicts_is_no_source_and_a_repair_fills_it(followe
         with follower.store() as store:  # as an eviction does
             store.call("DEL", *(f"key:{number}" for number in range(KEYS // 2)))
         assert succeeds("backup", "create", tmp_path, *at(follower))["keys"] == KEYS
-        assert "run `repair` there" in get(follower, "/health/cluster")[1]
+        wait_for(lambda: may_have_evicted(follower), 30, "the node to store that it evicts")
     finally:
         set_eviction(0, "noeviction")
-        repair = follower.command("repair", "--conf", str(follower.conf_path), timeout_s=60)
-    assert repair.returncode == 0 and len(contents(follower)) == KEYS
+    wait_for(lambda: len(contents(follower)) == KEYS, 60, "the reload")

@@ -107,3 +107,17 @@ def test_a_replay_after_a_deadline_deletes_no_key_silently(has_whole_replica, is
     settle(world)
     assert (stored(b, "n"), stored(b, "order")) == (b"2", [b"book", b"paid"] if has_whole_replica else None)
     assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported
+
+
+def test_a_replica_that_stops_evicting_reloads_what_it_has_evicted():
+    world = started()
+    leader, victim, _ = leader_first(world)
+    victim.store.evicts = True
+    write(leader, 30)
+    world.run(2)
+    victim.store.evict(b"k7")
+    victim.kill()
+    victim.store.evicts = False
+    victim.start()
+    settle(world)
+    assert stored(victim, "k7") == b"7" and not world.counts["log_full_syncs"]
