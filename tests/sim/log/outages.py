@@ -273,8 +273,10 @@ class Outage:
     def _watch(self):
         world, limits = self.world, self.world.limits
         for exchange in filter(None, self.exchanges()):
-            if exchange.history.window.size_bytes > limits.history_bytes + 2 * KEYS * 600:  # those of one transaction
-                self.problems.append(f"a merge history has {exchange.history.window.size_bytes} bytes in memory")
+            window = exchange.history.window
+            loaded_bytes = 2 * KEYS * 600 if window.is_on_disk else 0  # by one transaction
+            if window.size_bytes > limits.history_bytes + loaded_bytes:
+                self.problems.append(f"a merge history has {window.size_bytes} bytes in memory")
             if exchange.serves and exchange._copy.origins.get(FILL, 0) % 2:
                 self.problems.append("a shard serves before it has all keys")
         world.at(100_000, self._watch)
