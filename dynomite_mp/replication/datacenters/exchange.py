@@ -86,6 +86,7 @@ class Exchange:
         self.homes = Homes(around, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
+        self._repeated: list[Asked] = []  # they are merged already, and only need a reply
         self._awaiting: list[Asked] = []
         self._has_begun = False
         self._begins_with = self._last_page = 0  # entries
@@ -286,18 +287,18 @@ class Exchange:
         if asked[2][1] == AWAIT:
             self._awaiting.append(asked)
         elif place_of(asked[1]) in self._by_place:
-            sender, origin, (number, _, _, previous, *_) = asked
-            held = self._held.get(origin, ())
-            if held and held[-1][0] == sender and held[0][2][0] <= number <= held[-1][2][0]:
-                return  # the sender repeats its entries for as long as they are held
-            last = max(self._copy.origins.get(origin, 0), self._released.get(origin, 0), held[-1][2][0] if held else 0)
-            if previous <= last:  # otherwise it was meant for this shard before it lost data
+            _, origin, (number, _, _, previous, *_) = asked
+            merged, held = self._copy.origins.get(origin, 0), self._held.get(origin)
+            last = max(merged, self._released.get(origin, 0), held[-1][2][0] if held else 0)
+            if number <= merged:
+                self._repeated.append(asked)
+            elif previous <= last < number:  # otherwise it is here already, or was sent before this shard lost data
                 self._held.setdefault(origin, deque()).append(asked)
 
     def release(self) -> list[Asked]:
         """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
         an entry. Nothing waits for a datacenter that no node can reach, or that has no leader."""
-        if not (self._held or self._awaiting):
+        if not (self._held or self._awaiting or self._repeated):
             return []
         peers = self._around.peers
         relayed = {member for one in peers.routes for member in peers.all[one].hears_directly} - peers.routes.keys()
@@ -310,14 +311,14 @@ class Exchange:
             is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= position[1]
             return not is_coming or self._copy.origins.get(origin, 0) >= position[1]
 
-        ready = [one for one in self._awaiting if has(one[2][4])]
+        ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one[2][4])], []
         self._awaiting = [one for one in self._awaiting if not has(one[2][4])]
         is_open = self._fork is None and not self.catch_up.holds_entries
         for origin, held in list(self._held.items()) if is_open else ():
             mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
             while held and room > 0 and self._may_merge(origin, held[0][2], mine, has):
                 ready.append(held.popleft())
-                self._released[origin] = max(ready[-1][2][0], self._released.get(origin, 0))
+                self._released[origin] = ready[-1][2][0]
                 room -= len(ready[-1][2][4][0])
             if not held:
                 del self._held[origin]
