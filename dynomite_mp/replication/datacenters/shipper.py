@@ -29,7 +29,7 @@ from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
 
-IN_FLIGHT_BYTES: Final = 4 << 20
+IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MOST = 256 << 10, 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
 PATIENCE_SILENCES: Final = 2
 
@@ -50,6 +50,7 @@ class Shipper:
         self._stream: Stream | None = None
         self._cursor = copy.log.first - 1  # the last entry that was read
         self._in_flight_bytes = 0
+        self._room_bytes = IN_FLIGHT_BYTES_FIRST  # it grows with the replies, as in TCP's slow start
         self._current_ms = around.now_ms
         self.sent = 0
         self.has_skipped = False
@@ -120,6 +121,7 @@ class Shipper:
 
     def _done(self, pending: Pending, _reply: bytes | None) -> None:
         self._in_flight_bytes -= pending.size_bytes
+        self._room_bytes = min(self._room_bytes + pending.size_bytes, IN_FLIGHT_BYTES_MOST)
         self.sent += len(pending.payload[0])
 
     def tick(self) -> None:
@@ -127,6 +129,16 @@ class Shipper:
             self._current_ms = self._around.now_ms
         if self._stream is not None:
             self._stream.tick()
+            self._send_due()
+
+    def _send_due(self) -> None:
+        """Sending a full window again would delay a slow receiver's heartbeats, and cause the next timeout."""
+        stream = self._stream
+        if stream is not None and stream.is_due and len(stream) > 1 and self._room_bytes > IN_FLIGHT_BYTES_FIRST:
+            self._room_bytes = IN_FLIGHT_BYTES_FIRST
+            if self._in_flight_bytes > 2 * IN_FLIGHT_BYTES_FIRST:
+                self._cursor, self._stream = self.confirmed, None
+        if self._stream is not None:
             self._stream.send([])
 
     # ---- entries
@@ -136,6 +148,7 @@ class Shipper:
         copy = self._copy
         if self.status is None:
             return
+        self._send_due()
         if self._stream is None or self._stream.origin != origin or self._cursor + 1 < copy.log.first:
             self._stream = self._resume(origin, self.status, current)
         if (stream := self._stream) is None:
@@ -156,7 +169,7 @@ class Shipper:
     @property
     def _has_room(self) -> bool:
         waiting = len(self._stream) if self._stream is not None else IN_FLIGHT_REQUESTS
-        return waiting < IN_FLIGHT_REQUESTS and self._in_flight_bytes < IN_FLIGHT_BYTES
+        return waiting < IN_FLIGHT_REQUESTS and self._in_flight_bytes < self._room_bytes
 
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
         if not entry.is_sent:
