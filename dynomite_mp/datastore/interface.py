@@ -38,6 +38,8 @@ class StoreOptions(NamedTuple):
     """The node's wall clock, for a datastore whose own clock may differ from it."""
     own_flushes: Callable[[], int] | None = None
     """How many flushes the node has sent to the datastore outside the log; None: unknown."""
+    is_external: bool = False
+    """The node has not started the datastore, which may be on another machine."""
     has_run_alone: bool = False
     """The datastore may have been running before the node started."""
 

@@ -1,36 +1,55 @@
-"""Notices that Redis may have expired keys early, by a clock that its node has not read.
+"""Notices that an external Redis may have expired keys early, by a clock that its node has not read.
 
 The node reads its own clock while it runs. That leaves two cases: the datastore is on another machine, or it has run
-while the node was stopped. The second leaves no trace of the clock, so any expiry in that datastore is a doubt.
+without a connection from the node. The second leaves no trace of the clock, so any expiry in it is a doubt.
 """
 
 import re
 from typing import Final
 
-from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.protocol.redis.requests import request
 
-QUESTIONS: Final = request(b"TIME"), request(b"INFO", b"stats")
-TIME: Final = re.compile(rb"\*2\r\n\$\d+\r\n(\d+)\r\n\$\d+\r\n(\d+)")
-HAS_EXPIRED: Final = re.compile(rb"\nexpired_(?:keys|subkeys|fields):[1-9]")
+TIME: Final = request(b"TIME")
+ABOUT_ITS_RUN: Final = [request(b"INFO", section) for section in (b"server", b"stats", b"persistence")]
+SECONDS: Final = re.compile(rb"\*2\r\n\$\d+\r\n(\d+)\r\n\$\d+\r\n(\d+)")
+RUN_ID: Final = re.compile(rb"\nrun_id:(\w+)")
+HAS_EXPIRED: Final = re.compile(rb"\n(?:expired_(?:keys|subkeys|fields)|rdb_last_load_keys_expired):[1-9]")
 
 
 class OwnClock:
     def __init__(self, options: StoreOptions) -> None:
-        self._clock_ms = options.clock_ms
+        self.is_read = options.is_external
+        self.clock_ms = options.clock_ms
         self._has_run_alone = options.has_run_alone
-        self._usual_ms: int | None = None  # by how much it was ahead of the node at first
+        self._run_id: list[bytes] | None = None
+        self._has_expired_alone = self._is_ahead = False
+        self._skew_ms = 0
+
+    def open(self) -> Job[None]:
+        if self.is_read:
+            server, *counts = yield Exchange(b"".join(ABOUT_ITS_RUN), len(ABOUT_ITS_RUN))
+            is_new = self._has_run_alone if self._run_id is None else self._run_id != RUN_ID.findall(server)
+            self._has_expired_alone |= is_new and any(map(HAS_EXPIRED.search, counts))
+            self._run_id = RUN_ID.findall(server)
 
     def is_in_doubt(self, skew_ms: int, *, evicts: bool) -> Job[bool]:
         """See Datastore.may_expire_early. A datastore that evicts promises to keep no key."""
-        asked, before_ms = QUESTIONS[: 1 + self._has_run_alone], self._clock_ms()
-        time, *statistics = yield Exchange(b"".join(asked), len(asked))
-        has_expired, self._has_run_alone = any(map(HAS_EXPIRED.search, statistics)), False
-        if has_expired and not evicts:
-            return True
-        if not (found := TIME.match(time)):  # its user may not ask
+        if not self.is_read:
             return False
-        own_ms, bounds_ms = int(found[1]) * 1000 + int(found[2]) // 1000, (before_ms, self._clock_ms())
-        if self._usual_ms is None:
-            self._usual_ms = max(own_ms - min(bounds_ms), 0)
-        return own_ms - max(bounds_ms) > self._usual_ms + skew_ms
+        self._skew_ms, before_ms = skew_ms, self.clock_ms()
+        (time,) = yield Exchange(TIME, 1)
+        self._is_ahead = self._shows_ahead(time, before_ms)
+        has_expired, self._has_expired_alone = self._has_expired_alone, False
+        return self._is_ahead or (has_expired and not evicts)
+
+    def check(self, time: bytes, before_ms: int) -> None:
+        """Take the reply to TIME behind a leader's transaction, whose entry could delete keys at the followers."""
+        if self._skew_ms and not self._is_ahead and self._shows_ahead(time, before_ms):
+            self._has_expired_alone = True  # the clock may be right again at the next reading
+            raise DatastoreTrouble("its datastore's clock has jumped during a transaction, which is discarded")
+
+    def _shows_ahead(self, time: bytes, before_ms: int) -> bool:
+        found = SECONDS.match(time)  # its user may not be allowed to ask
+        own_ms = int(found[1]) * 1000 + int(found[2]) // 1000 if found else 0
+        return own_ms > max(before_ms, self.clock_ms()) + self._skew_ms

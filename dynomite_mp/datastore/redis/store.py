@@ -69,10 +69,10 @@ class RedisStore:
     """`owns(key)` says whether a key is of this shard."""
 
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
-        self._transactions = Transactions(shard)
+        self._own_clock = OwnClock(options)
+        self._transactions = Transactions(shard, self._own_clock)
         self._owns = owns
         self._options = options
-        self._own_clock = OwnClock(options)
         self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = self._creates_consumers = True
         self._is_near_limit = False
@@ -129,6 +129,7 @@ class RedisStore:
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
+        yield from self._own_clock.open()
         yield from self._transactions.note_counts()
         stored = yield from self._transactions.read_record()
         return stored and record_in(stored, self._owns)

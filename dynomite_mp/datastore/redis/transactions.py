@@ -15,6 +15,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
+from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.per_write import in_turn
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
@@ -63,7 +64,8 @@ def trouble(reply: bytes) -> DatastoreTrouble:
 class Transactions:
     """Of one connection, which has database 0 selected between two exchanges."""
 
-    def __init__(self, shard: str) -> None:
+    def __init__(self, shard: str, own_clock: OwnClock) -> None:
+        self._own_clock = own_clock
         self.key = RESERVED + shard.encode()
         self._watch = request(b"WATCH", self.key)
         self._end = EXEC + self._watch
@@ -93,20 +95,25 @@ class Transactions:
         yield Exchange(PING, 1)
 
     def together(
-        self, steps: Sequence[Step], record: bytes | None, protocol: int = 0, is_stored: bool = False
-    ) -> Job[list[bytes]]:
-        """One reply for each step. `is_stored`: a step stores the record. Raises Full or Rejected."""
+        self, steps: Sequence[Step], record: bytes | None, protocol: int = 0, is_stored: bool = False,
+        is_timed: bool = False,
+    ) -> Job[list[bytes]]:  # fmt: skip
+        """One reply for each step. `is_stored`: a step stores the record. `is_timed`: the datastore's clock is checked
+        behind it. Raises Full or Rejected."""
         storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
-        steps = self._fitted(steps)
+        steps, tail, tail_count = self._fitted(steps), storing + self._end, (3 if record else 2) + is_timed
+        tail, before_ms = (tail + TIME, self._own_clock.clock_ms()) if is_timed else (tail, 0)
         while True:
             if protocol and protocol != self._protocol:
                 yield from self._speak(protocol)
             if sum(map(len, map(COMMAND_OF, steps))) <= EXCHANGE_BYTES:
-                payload, count, selects = in_turn(steps, MULTI, storing + self._end)
-                replies = yield Exchange(payload, count + (4 if record else 3))
+                payload, count, selects = in_turn(steps, MULTI, tail)
+                replies = yield Exchange(payload, 1 + count + tail_count)
             else:
                 replies, selects = yield from self._queue_in_parts(steps)
-                replies += yield Exchange(storing + self._end, 3 if record else 2)
+                replies += yield Exchange(tail, tail_count)
+            if is_timed:
+                self._own_clock.check(replies.pop(), before_ms)
             if replies[-2] not in NULLS:
                 break
             yield from self._require_eviction()
@@ -177,7 +184,7 @@ class Transactions:
     ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
         """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
         try:
-            return (yield from self.together(steps, record, protocol, is_stored)), {}
+            return (yield from self.together(steps, record, protocol, is_stored, self._own_clock.is_read)), {}
         except Rejected as rejection:
             return None, rejection.replies
         except Full:

@@ -197,8 +197,10 @@ class Leader:
             yield from self._restate()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
-            base = self._around.host.nonce() if copy.ballot.is_founder else copy.ballot.base
-            copy.promise(remembers=True, is_founder=False, base=base)
+            if copy.ballot.is_founder:
+                copy.promise(is_founder=False, base=self._around.host.nonce())
+                yield from copy.save()
+            copy.promise(remembers=True)
         elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
             for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
                 copy.origins = copy.origins_with(entry.origins for entry in page)

@@ -211,7 +211,7 @@ class LocalCopy:
         ahead = self._ahead if term > 0 else max(self._ahead, self.log.position_at(seq))
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
-            self._remains, ahead, self.clock_ms, self.expired_ms,
+            self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -248,12 +248,18 @@ class LocalCopy:
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
             self._remains, self._ahead = Remains(record.remains), record.ahead
+            if not self.ballot.log_id and record.base is not None and record.base > 0:  # the ballot may be lost
+                self.promise(base=self.ballot.base or record.base)
+            self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
             self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
             if max(record.clock_ms, self.ballot.clock_ms) > latest_ms:  # it may have run on for long
                 self.note_early_expiry(UNLIMITED)
             elif record.expired_ms:
                 self.note_early_expiry(record.expired_ms)
-            if self.has_position:
+            if self.has_position and not self.ballot.is_founder and record.base not in (None, self.ballot.base):
+                log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
+                self.mark_lost(Remains.KEYS)
+            elif self.has_position:
                 if isinstance(stored, InterruptedRecord) and record.previous < record.seq <= self.log.last:
                     self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
                     self.mark_dirty([ORIGINS, *record.journal], record.previous + 1)
@@ -305,6 +311,7 @@ class LocalCopy:
         else:  # the datastore's position is verified by its keys, so the log goes on from there
             self._raise_floor()
             self.log.reset([(record.term, record.seq)], record.seq)
+            self.commit = 0  # that entry may be of another history
             self.mark_dirty(record.journal, record.seq + 1)
 
     def _replay(self, seq: int) -> Job[None]:

@@ -21,6 +21,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Job
+from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Status, Vote, VoteRequest, known
@@ -145,6 +146,8 @@ class Replica:
             return "the datastore is not connected"
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
             return own
+        if self.copy.expires_early:
+            return DATASTORE_CLOCK
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
         others = (one for one in self._around.peers.routes if one in self.shard.members and self._is_other_log(one))
@@ -487,6 +490,7 @@ class Replica:
         self._guarded(self._reconsider)
 
     def _reconsider(self) -> None:
+        self._note_if_irreplaceable()
         self._watch_clock()
         self._meet_other_log()
         self._set_can_lead()
@@ -519,6 +523,17 @@ class Replica:
         can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)
         if can_lead != self._can_lead:
             self._can_lead, self._can_lead_ms, self._around.has_news = can_lead, now_ms, True
+
+    def _note_if_irreplaceable(self) -> None:
+        """A wrong clock costs only expiring keys. So it must not keep the best copy from leading a shard that waits."""
+        around, role, name = self._around, self.role, self.shard.name
+        if self._leader not in ("", around.me) or (isinstance(role, Leader) and len(role.in_sync) > 1):
+            around.irreplaceable.discard(name)
+        elif self._clock_error_us and around.now_ms > self._leaderless_ms + around.limits.timeout_ms / 2:
+            statuses = self.statuses()
+            holders = best(statuses)
+            if around.me in holders and not (self._leader or any(statuses[one].can_lead for one in holders)):
+                around.irreplaceable.add(name)
 
     def _watch_clock(self) -> None:
         """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to

@@ -36,6 +36,10 @@ class Record(NamedTuple):
     """The highest reading of the machine's clock since it was last set back."""
     expired_ms: int = 0
     """Keys with deadlines up to this time may have expired early; 0: none."""
+    base: int | None = None
+    """That of the ballot, or -1 for a founder. A merge changes keys without entries, so no replay repeats it."""
+    may_have_evicted: bool = False
+    """As in the ballot, for the same reason."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 
@@ -72,6 +76,10 @@ class Ballot:
     """As in the Record, which the datastore can lose while it keeps the keys."""
     may_have_evicted: bool = False
     """Its datastore has had a policy that evicts, and it has not reloaded its keys since."""
+
+    @property
+    def merged_base(self) -> int:
+        return -1 if self.is_founder else self.base
 
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))

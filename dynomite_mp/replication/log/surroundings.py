@@ -34,6 +34,8 @@ class Surroundings:
         self._read_us = host.monotonic_us()
         self._offset_us = host.wall_us() - self._read_us
         self.busy_until_ms = 0.0
+        self.irreplaceable: set[str] = set()
+        """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
         self.clock_jumps = 0
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""
@@ -75,7 +77,7 @@ class Surroundings:
         return self.host.wall_us() // 1000
 
     def clock_error_us(self) -> int:
-        return self.peers.clock_error_us(self._offset_us)
+        return 0 if self.irreplaceable else self.peers.clock_error_us(self._offset_us)
 
     def clock_skews_us(self) -> dict[str, int]:
         return self.peers.skews_us(self._offset_us)

@@ -57,13 +57,18 @@ def test_keys_that_a_datastore_has_expired_by_its_own_clock_are_reloaded(externa
     if is_stopped:
         victim.stop()
     set_clock(victim, 2000)
+    if not is_stopped:  # the leader must not tell its followers that this key is missing
+        victim.call("INCR", "session1")
     wait_for(lambda: not sessions_at(victim), 30, "the datastore's clock to be ahead")
     if not is_stopped:
+        health = "health", "--conf", str(victim.conf_path)
+        wait_for(lambda: "datastore's clock" in victim.command(*health).stdout, 30, "the warning", poll_s=0.5)
         wait_for(lambda: leader_first(external)[0] is not victim, 30, "another leader")
     set_clock(victim, 0)
     if is_stopped:
         victim.start()
     wait_for(lambda: [sessions_at(node) for node in external.nodes] == [50] * 3, 30, "the keys to be reloaded")
+    assert victim.call("TTL", "session1") > 0
 
 
 def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_script_did_not_propagate():

@@ -106,7 +106,7 @@ class LogService:
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
         gc.set_threshold(*COLLECT_EVERY)
-        self._has_run_alone = context.datastore is not None and not context.datastore.managed
+        self._has_run_alone = True
         self._begin(topology)
         self._has_run_alone = False
 
@@ -389,7 +389,7 @@ class LogService:
         secret = secrets.token_hex(16).encode()
         options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=lambda: self.wall_us() // 1000, own_flushes=lambda: self.own_flushes)
-        options = options._replace(has_run_alone=self._has_run_alone)
+        options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:

@@ -9,7 +9,8 @@ from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from tests.kit.operations import Outcome
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
-from tests.unit.replication.log.test_recovery import QUORUM, write
+from tests.sim.log.world import World
+from tests.unit.replication.log.test_recovery import QUORUM, replace_disk, write
 
 
 @pytest.mark.parametrize(("words", "crashes"), [((b"SUNIONSTORE", b"fatal", b"fatal"), 1), ((b"INCR", b"fatal"), 2)])
@@ -121,3 +122,33 @@ def test_a_replica_that_stops_evicting_reloads_what_it_has_evicted():
     victim.start()
     settle(world)
     assert stored(victim, "k7") == b"7" and not world.counts["log_full_syncs"]
+
+
+def test_a_snapshot_from_before_the_end_of_a_founders_merge_gets_a_full_sync():
+    world = World(0, 3)
+    for number, machine in enumerate(world.machines.values()):
+        machine.store.keys.values |= {b"k%d" % key: b"from%d" % number for key in range(60)}
+    world.start()
+    assert world.run(5, lambda: world.leader_of(world.shards[0]))
+    victim = leader_first(world)[1]
+    assert world.run(5, lambda: replica_of(victim).copy.has_position, every_us=0)
+    older = victim.store.snapshot()
+    settle(world)
+    victim.kill()
+    victim.store.keys = older
+    victim.start()
+    settle(world)
+    assert differences(world) == []
+
+
+def test_the_only_whole_replica_leads_although_its_clock_is_outvoted():
+    world = started()
+    survivor, *others = leader_first(world)
+    write(survivor, 5)
+    for machine in others:
+        replace_disk(machine)
+        machine.clock_offset_us = -5_000_000
+        machine.start()
+    assert world.run(20, lambda: all(stored(one, "k4") == b"4" for one in others))
+    world.run(2)
+    assert ask(others[0], "INCR", "n", **QUORUM) == 1
