@@ -31,6 +31,12 @@ class Member:
     tls_port: int = 0
     is_reader: bool = True
     """It can serve reads from its own datastore."""
+    client_host: str = ""
+    """Empty if clients reach it at the same host as the other nodes do."""
+
+    @property
+    def host(self) -> str:
+        return self.client_host or self.node.host
 
     @property
     def id(self) -> str:
@@ -68,7 +74,7 @@ class SlotMap:
 
     def slots(self) -> Reply:
         return [
-            [first, last, *([one.node.host, one.client_port, one.id, {}] for one in owners)]
+            [first, last, *([one.host, one.client_port, one.id, {}] for one in owners)]
             for first, last, owners in self._ranges
         ]
 
@@ -87,7 +93,7 @@ class SlotMap:
             own = [f" {first}-{last}" for first, last, owners in self._ranges if owners[0] == member]
             follows = [] if own else [owners[0].id for _, _, owners in self._ranges if member in owners]
             flags = "myself," * member.node.is_local + (f"slave {follows[0]}" if follows else "master -")
-            address = f"{member.node.host}:{member.client_port}@{member.node.port}"
+            address = f"{member.host}:{member.client_port}@{member.node.port}"
             lines.append(f"{member.id} {address} {flags} 0 0 1 connected{''.join(own)}\n")
         return "".join(lines)
 
@@ -104,7 +110,7 @@ class SlotMap:
 
 def _described(member: Member, is_primary: bool) -> Reply:
     return {
-        "id": member.id, "port": member.client_port, "ip": member.node.host, "endpoint": member.node.host,
+        "id": member.id, "port": member.client_port, "ip": member.host, "endpoint": member.host,
         "role": "master" if is_primary else "replica", "replication-offset": 0, "health": "online",
         **({"tls-port": member.tls_port} if member.tls_port else {}),
     }  # fmt: skip

@@ -21,6 +21,8 @@ from dynomite_mp.replication.serving import BRIEF_LAG_MS
 
 HEARTBEAT_STALE_NS: Final = 10_000_000_000
 REPORT_STALE_NS: Final = 3_000_000_000  # an io worker reports on the cluster once a second
+HANGING_S: Final = 3  # longer than a fork or a slow command should take
+HANGING: Final = "the datastore does not answer, and there is no other node"
 NO_DATASTORE: Final = "has no datastore"
 CANNOT_SERVE: Final = "this node cannot serve clients at its consistency level, or is out of service"
 SAID_BY_GOSSIP: Final = frozenset(NodeState) - {NodeState.INIT, NodeState.NORMAL}
@@ -80,6 +82,9 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
     if is_good and node.total("cannot_serve"):
         is_good, reasons = False, (*reasons, CANNOT_SERVE)
     peers = node.cluster.peers
+    is_hanging = node.total("datastore_unresponsive_seconds") >= HANGING_S
+    if is_hanging and not peers and not node.total("datastore_in_script"):  # SCRIPT KILL must still reach the node
+        return Verdict(False, (*reasons, HANGING))
     if not peers or any(peer.links_up and peer.state != NodeState.DOWN for peer in peers):
         return Verdict(is_good, reasons)
     racks = {(member.dc, member.rack) for member in node.cluster.members if not member.is_local}

@@ -32,7 +32,7 @@ from dynomite_mp.ipc.slab import SHM_DIRECTORY, ProcessValues, RingValues, Slab,
 from dynomite_mp.membership.places import DISAGREES
 from dynomite_mp.metrics.cluster import DatacenterStatus, PeerStatus, datacenters_of, peers_of
 from dynomite_mp.metrics.command_kinds import memcache_requests
-from dynomite_mp.metrics.health import NO_DATASTORE, node_state, ready
+from dynomite_mp.metrics.health import HANGING, NO_DATASTORE, node_state, ready
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, read_node
 from dynomite_mp.node.lock import LOCK_NAME, holder
 from dynomite_mp.node.paths import NodePaths
@@ -313,7 +313,7 @@ def find_more(rows: tuple[ProcessRow, ...], node: NodeMetrics, peers: tuple[Peer
     found = [
         reason + ("; see the log, and `servers:`" if reason.endswith(NO_DATASTORE) else "")
         for reason in ready(node, time.monotonic_ns()).reasons
-        if not any(reason.startswith(name + " ") for name in known)
+        if reason != HANGING and not any(reason.startswith(name + " ") for name in known)
     ]
     found += datastore_problems(node)
     return found + misplaced(peers) + security_problems(node, peers) + log_problems(node.cluster.replicas)

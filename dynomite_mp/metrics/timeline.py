@@ -20,6 +20,12 @@ ROLES: Final = {
     "unknown data": ("node", "has keys that are not in the log of shard {}"),
 }
 OF_WITNESS: Final = {"is unreachable": "cannot reach {}", "is reachable again": "reaches {} again"}
+ENDS: Final = {
+    "is reachable again": ("is down", "is unreachable"),
+    "is down": ("is reachable again",),
+    "is unreachable": ("is reachable again",),
+}
+"""The events that each event ends. A later report of an event that has ended is a new event."""
 BEHIND: Final = frozenset({"catching up", "full sync", "no datastore", "unknown data"})
 
 
@@ -144,6 +150,8 @@ def merged(events: Mapping[str, Sequence[Event]]) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     latest: dict[tuple[str, str], dict[str, Any]] = {}
     for witness, event in sorted(((name, one) for name in events for one in events[name]), key=lambda it: it[1].at_s):
+        for ended in ((event.subject, text) for text in ENDS.get(event.text, ())):
+            latest.pop(ended, None)
         same = latest.get((event.subject, event.text))
         if same is None or witness in same["seen_by"] or event.at_s > same["at_s"] + SAME_EVENT_S:
             same = {"at_s": event.at_s, "kind": event.kind, "node": event.subject, "text": event.text, "seen_by": []}

@@ -335,6 +335,15 @@ class ServiceWatch:
         told = self._contacts.get(name, assumed)
         return replace(told, host=told.host or member.node.host)
 
+    def as_advertised(self, member: Member) -> Member:
+        """Return the member with the address at which clients reach it, if that is known."""
+        peer = self.outlook.peer(member_of(member.node))
+        told = peer.contact if peer else self._contacts.get(member.node.address)
+        if told is None:
+            return member
+        port, tls_port = told.port or member.client_port, told.tls_port or member.tls_port
+        return replace(member, client_host=told.host, client_port=port, tls_port=tls_port)
+
     def _can_ask(self) -> bool:
         return not self._is_stopping and not self._sources.has_older_nodes()
 

@@ -1,6 +1,8 @@
 """A node whose datastore does not serve it says so wherever somebody looks."""
 
 import json
+import os
+import signal
 import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,6 +13,7 @@ import hiredis
 import pytest
 
 from tests.kit.nodes import STATS_PORT, Node, Nodes, wait_for
+from tests.kit.sentinel import passes
 
 
 def nobody(_nodes: Nodes, _directory: Path) -> str:
@@ -44,3 +47,14 @@ def test_status_readiness_and_the_log_say_so(node: tuple[Node, str]) -> None:
     wait_for(lambda: started.status()["problems"], 5, "a problem")
     assert started.status()["problems"] == ["io[0] has no datastore; see the log, and `servers:`"]
     started.logged(why)
+
+
+def test_a_single_node_is_not_ready_while_its_datastore_hangs(nodes: Nodes) -> None:
+    single = nodes.start()
+    os.kill(pid := single.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        wait_for(lambda: not passes(single, "ready"), 60, "the node not to be ready")
+        assert passes(single, "live")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    wait_for(lambda: passes(single, "ready"), 60, "the node to be ready")

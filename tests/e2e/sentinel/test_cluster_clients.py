@@ -8,7 +8,7 @@ import signal
 import pytest
 import redis
 
-from tests.kit.cluster import LAYOUTS, lead_first, rest
+from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.sentinel import passes
@@ -64,6 +64,48 @@ def test_a_client_leaves_a_partitioned_node(stage, block):
             assert "nothing was executed" in str(plain.call("INCR", "n"))
         finally:
             stage.cuts.heal()
+
+
+def is_closed(connection, *words):
+    try:
+        connection.call(*words)
+    except ConnectionError:
+        return True
+    return False
+
+
+def test_a_restarted_node_closes_a_client_that_has_not_asked_again_and_its_pub_sub(stage, block):
+    if not stage.allows("partition"):
+        pytest.skip("a partition needs root and nftables")
+    *others, victim = lead_first(stage.cluster.nodes)
+    host = block.take()
+    with Resp(others[0].host, CLIENT_PORT, 60, host) as asking:
+        asking.call("CLUSTER", "SLOTS")
+    victim.stop()
+    victim.start()
+    wait_for(lambda: passes(victim, "settled"), 60, "the node to settle")
+    with contextlib.ExitStack() as stack:
+        writer, publisher, subscriber = (stack.enter_context(Resp(victim.host, CLIENT_PORT, 60, host)) for _ in "abc")
+        subscriber.call("SUBSCRIBE", "news")
+        stage.cuts.cut(both_ways([victim], others))
+        stack.callback(stage.cuts.heal)
+        wait_for(lambda: is_closed(subscriber, "PING"), 30, "the subscription to end")
+        assert is_closed(publisher, "PUBLISH", "news", "lost")
+        wait_for(lambda: is_closed(writer, "INCR", "n"), 30, "the writer to be closed")
+
+
+def test_every_node_names_the_advertised_addresses():
+    def advertise(nodes):
+        for number, node in enumerate(nodes):
+            node.conf["client_advertise"] = f"node{number}.example:700{number}"
+
+    with running_cluster(LAYOUTS["1x2"], prepare=advertise, **SETTINGS) as cluster:
+        expected = [[b"node0.example", 7000], [b"node1.example", 7001]]
+        for node in cluster.nodes:
+            wait_for(lambda at=node: sorted(owners(at)) == ["node0.example", "node1.example"], 60, "both hosts")
+            assert sorted(owner[:2] for owner in node.call("CLUSTER", "SLOTS")[0][2:]) == expected
+            assert node.call("CLUSTER", "NODES").count(b".example:700") == 2
+            assert node.host not in str(node.call("CLUSTER", "SHARDS"))
 
 
 def test_a_client_leaves_a_node_in_standby(stage):

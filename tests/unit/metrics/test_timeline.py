@@ -77,3 +77,12 @@ def test_a_journal_is_bounded_and_survives_a_damaged_line(tmp_path):
     path.write_text(path.read_text() + '{"at_s":')
     Journal(path, Event, 3).add([Event(20, "node", "text")])
     assert [one.at_s for one in Journal(path, Event, 3).records] == [18, 19, 20]
+
+
+def test_two_partitions_in_quick_succession_are_not_merged():
+    """Otherwise the timeline would say that two nodes had lost C together."""
+    first = [Event(1, "partition", "is unreachable", "C"), Event(3, "node", "is reachable again", "C")]
+    second = [Event(6, "partition", "is unreachable", "C"), Event(8, "node", "is reachable again", "C")]
+    found = merged({"A": first, "B": second})
+    assert [(one["at_s"], one["seen_by"]) for one in found[::2]] == [(1, ["A"]), (6, ["B"])]
+    assert [(one["at_s"], one["seen_by"]) for one in found[1::2]] == [(3, ["A"]), (8, ["B"])]

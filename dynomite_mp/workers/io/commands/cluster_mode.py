@@ -67,10 +67,14 @@ class ClusterCommands:
         if not self._sessions.has_slots:
             return b""
         owner = self._map(session).primary_of(slot := slot_of(key))
-        return f"-MOVED {slot} {owner.node.host}:{owner.client_port}\r\n".encode()
+        return f"-MOVED {slot} {owner.host}:{owner.client_port}\r\n".encode()
 
     def tick(self) -> None:
+        self._hosts.follow(self._watch.outlook)
         self._hosts.tick()
+
+    def has_client(self, session: Session) -> bool:
+        return self._hosts.includes(session.address, session)
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error. It may send the request again."""
@@ -107,7 +111,7 @@ class ClusterCommands:
 
     def _map(self, session: Session, default_rack: str = "") -> SlotMap:
         rack = session.name.removeprefix(RACK_HINT) if session.name.startswith(RACK_HINT) else default_rack.encode()
-        members = self._context.successors or self._members()
+        members = list(map(self._watch.as_advertised, self._context.successors or self._members()))
         if session.conn is not None and session.conn.tls is not None:  # it can only use nodes that have a TLS port
             members = [
                 replace(one, client_port=one.tls_port, is_there=one.is_there and one.tls_port > 0) for one in members

@@ -89,7 +89,7 @@ class Dispatcher:
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions, watch)
         self._outside = Outside(context, self._cluster, self._blocked)
-        self._sentinel = Sentinel(context, watch, self._channels, self._blocked)
+        self._sentinel = Sentinel(context, watch, self._channels, self._blocked, self._cluster.has_client)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
         roles = Roles(watch, self._sentinel)
         scripts = Scripts(context, self._functions, watch)

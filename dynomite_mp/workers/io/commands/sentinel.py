@@ -53,8 +53,9 @@ Answer = Callable[[Session, Outlook, str], Reply]
 class SentinelHosts:
     """The client hosts that have asked a node of this datacenter where to connect. `word` names their broadcast.
 
-    Invariant: a broadcast follows every request, at once or after TELL_AGAIN_S. The node that a reply names may have
-    started after the last broadcast, and its client may never ask again.
+    A client may never ask again, so two invariants hold:
+    - a broadcast follows every request, at once or after TELL_AGAIN_S;
+    - an io worker fetches the hosts of each node that has become reachable, because it may have missed broadcasts.
     """
 
     def __init__(self, context: CommandContext, word: str = "sentinel_host") -> None:
@@ -65,7 +66,10 @@ class SentinelHosts:
         self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
         self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
         self._peers: Iterable[Peer] = ()
+        self._me = ""
+        self._fetched: set[str] = set()  # members
         context.broadcasts.handlers |= {word: self._note, f"{word}_for": self._pass_on}
+        context.broadcasts.handlers[f"{word}s"] = lambda: list(self._asked_for_replicas_s)
 
     def __contains__(self, host: str) -> bool:
         return host in self._asked_for_replicas_s
@@ -116,9 +120,10 @@ class SentinelHosts:
 
     def follow(self, outlook: Outlook) -> None:
         """An unreachable node may have restarted."""
-        self._peers = outlook.peers
+        self._me, self._peers = outlook.me, outlook.peers
         reachable = {one.member for one in outlook.peers if one.is_reachable}
         self._informed = {member: hosts for member, hosts in self._informed.items() if member in reachable}
+        self._fetched &= reachable
 
     def tick(self) -> None:
         since_s = self._context.loop.time() - TELL_AGAIN_S
@@ -127,6 +132,19 @@ class SentinelHosts:
         self._untold -= due
         for host, wants_replicas in due:
             self.add(host, wants_replicas=wants_replicas)
+        for peer in self._peers:
+            is_due = peer.is_reachable and peer.member != self._me and peer.member not in self._fetched
+            if is_due and not self._context.conversations.has_older_nodes:
+                self._fetched.add(peer.member)
+                self._context.spawn(self._fetch(peer))
+
+    async def _fetch(self, peer: Peer) -> None:
+        answers = await self._context.broadcasts.ask(peer.place, f"{self._word}s")
+        if not answers:
+            self._fetched.discard(peer.member)
+        for hosts in answers:
+            for host in hosts:
+                self._note(host, False)
 
     def _pass_on(self, host: str, place: str) -> bool:
         """Return whether the node at `place` has confirmed the host. If it has not, tell it."""
@@ -151,12 +169,18 @@ class Sentinel:
     """The Sentinel of one io worker."""
 
     def __init__(
-        self, context: CommandContext, watch: ServiceWatch, channels: Channels, blocked: BlockedClients
+        self,
+        context: CommandContext,
+        watch: ServiceWatch,
+        channels: Channels,
+        blocked: BlockedClients,
+        is_cluster_client: Callable[[Session], bool],
     ) -> None:
         self._context = context
         self._watch = watch
         self._channels = channels
         self._blocked = blocked
+        self._is_cluster_client = is_cluster_client
         self._hosts = SentinelHosts(context)
         self._announced = Outlook()  # the last one that had a master
         self._has_master = False
@@ -359,8 +383,8 @@ class Sentinel:
         return error_line("no_majority") if row.name in ("publish", "spublish") and self._sends_away(session) else b""
 
     def _sends_away(self, session: Session) -> bool:
-        """Pub/Sub needs no quorum, so nothing else tells the project's own client to use another rack for it."""
-        return self._is_in_minority and OWN_LIBRARY in session.lib_name
+        """Pub/Sub needs no quorum, so nothing else tells a client that knows other racks to use one for it."""
+        return self._is_in_minority and (OWN_LIBRARY in session.lib_name or self._is_cluster_client(session))
 
     @property
     def _is_in_minority(self) -> bool:
