@@ -221,7 +221,7 @@ class Bulletin:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
 
-DATASTORE_CLOCK: Final = "its datastore's clock may be ahead of this node's; set the clock of that machine"
+DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOG_ROWS: Final[dict[str, Any]] = {
     "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,

@@ -381,7 +381,7 @@ class Source:
         """Read at the end of the log. A scan lists only the keys that `owns` accepts.
 
         Return None after a jump of the clock, because the datastore may have taken keys for expired that are not."""
-        around, copy, jumps = self._around, self._copy, self._around.clock_jumps
+        around, copy, jumps, was_early = self._around, self._copy, self._around.clock_jumps, self._copy.expires_early
         values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
@@ -391,7 +391,9 @@ class Source:
             values = values._replace(writes=writes, cursor=page[0])
         else:
             values = values._replace(is_void=True)
-        return values._replace(clock_ms=around.wall_ms()) if jumps == around.clock_jumps else None
+        yield from copy.read_datastore_clock(around.limits.skew_ms, is_repeated=True)
+        has_jumped = jumps != around.clock_jumps or copy.expires_early > was_early
+        return None if has_jumped else values._replace(clock_ms=around.wall_ms())
 
     def send_in_parts(self, answer: Answer, send: Callable[[Answer], None]) -> Job[None]:
         parts = list(in_parts(answer.writes)) if answer.writes else [answer.writes]

@@ -23,7 +23,7 @@ class OwnClock:
         self.clock_ms = options.clock_ms
         self._has_run_alone = options.has_run_alone
         self._run_id: list[bytes] | None = None
-        self._has_expired_alone = self._is_ahead = False
+        self._has_expired_alone = self._is_wrong = False
         self._skew_ms = 0
 
     def open(self) -> Job[None]:
@@ -39,17 +39,20 @@ class OwnClock:
             return False
         self._skew_ms, before_ms = skew_ms, self.clock_ms()
         (time,) = yield Exchange(TIME, 1)
-        self._is_ahead = self._shows_ahead(time, before_ms)
+        self._is_wrong = self._differs(time, before_ms)
         has_expired, self._has_expired_alone = self._has_expired_alone, False
-        return self._is_ahead or (has_expired and not evicts)
+        return self._is_wrong or (has_expired and not evicts)
 
     def check(self, time: bytes, before_ms: int) -> None:
         """Take the reply to TIME behind a leader's transaction, whose entry could delete keys at the followers."""
-        if self._skew_ms and not self._is_ahead and self._shows_ahead(time, before_ms):
+        if self._skew_ms and not self._is_wrong and self._differs(time, before_ms):
             self._has_expired_alone = True  # the clock may be right again at the next reading
             raise DatastoreTrouble("its datastore's clock has jumped during a transaction, which is discarded")
 
-    def _shows_ahead(self, time: bytes, before_ms: int) -> bool:
-        found = SECONDS.match(time)  # its user may not be allowed to ask
-        own_ms = int(found[1]) * 1000 + int(found[2]) // 1000 if found else 0
-        return own_ms > max(before_ms, self.clock_ms()) + self._skew_ms
+    def _differs(self, time: bytes, before_ms: int) -> bool:
+        """A clock that is behind counts too, because the deadlines that a script sets follow it."""
+        if not (found := SECONDS.match(time)):  # its user may not ask
+            return False
+        earliest_ms, latest_ms = sorted((before_ms, self.clock_ms()))
+        own_ms = int(found[1]) * 1000 + int(found[2]) // 1000
+        return not earliest_ms - self._skew_ms <= own_ms <= latest_ms + self._skew_ms

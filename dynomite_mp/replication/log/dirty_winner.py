@@ -1,13 +1,14 @@
-"""The winner of an unclean election that has the longest log, but not the values of all its keys.
+"""The winner of an election that has the longest log, but not the values of all its keys.
 
-That happens when a datastore replays the log after a deadline has passed. A leader would restate those keys, and so
-replace them at a replica that still has them. So the winner only passes its log on to that replica, which then leads.
+That happens when a datastore replays the log after a deadline has passed, or when its clock is ahead. A leader would
+restate those keys or write them anew, and so replace them at a replica that still has them. So the winner only passes
+its log on to that replica, which then leads.
 """
 
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Commands, Job
-from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED
+from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED, START
 from dynomite_mp.protocol.log.messages import Contents, Requests, Status
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
@@ -17,11 +18,12 @@ from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 
-def better_holder(copy: LocalCopy, others: Mapping[str, Status]) -> str:
+def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
     """Return the replica that has values which this one lacks, and can catch up from its log; or nothing."""
-    if not (copy.has_position and copy.clean < copy.log.last) or copy.ballot.unmerged_from or copy.log.term < 0:
+    if not copy.has_position or copy.ballot.unmerged_from or copy.log.term < 0:
         return ""
-    able = [one for one, status in others.items() if status.position > copy.position and _can_catch_up(copy, status)]
+    least = START if has_wrong_clock else copy.position
+    able = [one for one, status in others.items() if status.position > least and _can_catch_up(copy, status)]
     return max(able, key=lambda one: others[one].position, default="")
 
 

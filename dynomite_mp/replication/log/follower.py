@@ -135,7 +135,7 @@ class Follower:
         if self._hand_over is not None and (job := self._hand_over.next_job()):
             return job
         is_exact = copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
-        is_exact = is_exact and not copy.lacks_evicted_keys
+        is_exact = is_exact and not copy.ballot.may_have_evicted
         if self._source.fetches and is_exact and (job := self._source.next_job()):
             return job
         return self._apply() if self._unapplied and self._copier.last_to_apply > copy.log.last else None

@@ -145,6 +145,11 @@ class LocalCopy:
         return self.ballot.may_have_evicted and not self.datastore.evicts
 
     @property
+    def may_lack_keys(self) -> bool:
+        """Such a replica answers no reads, and leads only until a follower can take over."""
+        return bool(self.expired_ms) or self.lacks_evicted_keys
+
+    @property
     def clean(self) -> int:
         if self.contents >= Contents.LOST:
             return 0
@@ -191,9 +196,10 @@ class LocalCopy:
     def note_early_expiry(self, until_ms: int) -> None:
         self.expired_ms, self.expiry_doubts = max(self.expired_ms, until_ms), self.expiry_doubts + 1
 
-    def read_datastore_clock(self, skew_ms: int) -> Job[None]:
-        self.expires_early = yield from self.datastore.may_expire_early(skew_ms)
-        if self.expires_early:
+    def read_datastore_clock(self, skew_ms: int, *, is_repeated: bool = False) -> Job[None]:
+        """`is_repeated`: only a clock that has become wrong is a new doubt, so that a copy can go on."""
+        before, self.expires_early = self.expires_early, (yield from self.datastore.may_expire_early(skew_ms))
+        if self.expires_early and not (before and is_repeated):
             self.note_early_expiry(UNLIMITED)
             yield from self.save()
 

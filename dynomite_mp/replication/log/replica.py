@@ -510,7 +510,7 @@ class Replica:
         if isinstance(self.role, Leader):
             self.role.note_statuses(statuses)
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
-            self._set_readable(is_whole and not (self._clock_error_us or self.copy.expired_ms))
+            self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
             others = filter(self._around.peers.is_current, self.role.in_sync[1:])
             self.copy.datastore.yield_when_full(any(_is_fit(statuses[one], Handicap.NONE) for one in others))
 
@@ -597,7 +597,7 @@ class Replica:
             self._set_role(Follower(self._around, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._around.me or not self._around.peers.is_current(leader)
-        is_trusted = not (self._clock_error_us or self.copy.expired_ms or self.copy.lacks_evicted_keys)
+        is_trusted = not (self._clock_error_us or self.copy.may_lack_keys)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
@@ -605,6 +605,7 @@ class Replica:
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._around.me, self._around.now_ms
         if isinstance(role, InterimLeader) and role.is_done(statuses):
+            self._around.irreplaceable.discard(self.shard.name)
             return False
         is_alone = len(statuses) < self.shard.majority
         if role.term > 0 and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
@@ -615,8 +616,9 @@ class Replica:
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
         if self._can_lead:
-            others = statuses.items() if self.copy.expired_ms and role.term > 0 else ()
-            fitter = [one for one, status in others if one != me and _is_fit(status, Handicap.LITTLE_ROOM)]
+            others = statuses.items() if self.copy.may_lack_keys and role.term > 0 else ()
+            most = Handicap.LITTLE_ROOM if self.copy.expired_ms else Handicap.NONE
+            fitter = [one for one, status in others if one != me and _is_fit(status, most)]
             role.is_leaving, role.awaits_successor = False, bool(fitter)
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
@@ -684,7 +686,9 @@ class Replica:
         assert self._votes is not None
         me, epoch = self._around.me, self.copy.ballot.epoch
         if outcome := self._verdict(me, {**self._votes, me: own}):
-            successor = better_holder(self.copy, self._votes) if outcome is Verdict.UNCLEAN else ""
+            has_wrong_clock = self.shard.name in self._around.irreplaceable
+            is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
+            successor = better_holder(self.copy, self._votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)

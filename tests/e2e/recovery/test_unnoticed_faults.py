@@ -71,6 +71,16 @@ def test_keys_that_a_datastore_has_expired_by_its_own_clock_are_reloaded(externa
     assert victim.call("TTL", "session1") > 0
 
 
+def test_a_leader_whose_datastores_clock_is_behind_hands_over(external):
+    external.wait_leading()
+    victim = leader_first(external)[0]
+    set_clock(victim, -2000)
+    try:
+        wait_for(lambda: leader_first(external)[0] is not victim, 30, "another leader")
+    finally:
+        set_clock(victim, 0)
+
+
 def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_script_did_not_propagate():
     with log_stage(datastore_persistence=None, **PATIENT) as stage:
         victim = leader_first(stage.cluster)[0]

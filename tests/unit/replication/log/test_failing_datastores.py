@@ -9,8 +9,9 @@ from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from tests.kit.operations import Outcome
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.store_commands import Keys
 from tests.sim.log.world import World
-from tests.unit.replication.log.test_recovery import QUORUM, replace_disk, write
+from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, replace_disk, write
 
 
 @pytest.mark.parametrize(("words", "crashes"), [((b"SUNIONSTORE", b"fatal", b"fatal"), 1), ((b"INCR", b"fatal"), 2)])
@@ -152,3 +153,45 @@ def test_the_only_whole_replica_leads_although_its_clock_is_outvoted():
     assert world.run(20, lambda: all(stored(one, "k4") == b"4" for one in others))
     world.run(2)
     assert ask(others[0], "INCR", "n", **QUORUM) == 1
+
+
+def test_the_best_replica_only_passes_its_log_on_while_its_clock_is_wrong():
+    world = started()
+    best, dead, behind = leader_first(world)
+    ask(best, "SET", "n", 100, "PX", 100_000, **QUORUM)
+    behind.kill()
+    ask(best, "INCR", "other", **QUORUM)
+    dead.kill()
+    best.clock_offset_us = 200_000_000
+    behind.start()
+    replies = []
+    for _ in range(200):
+        send(behind, (b"INCR", b"n"), "DC_QUORUM", lambda _, reply: replies.append(reply))
+        world.run(0.03)
+    assert min(one for one in replies if isinstance(one, int)) == 101
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_keys_that_one_replica_has_evicted_stay_at_the_others(is_leader):
+    world = started(limits=SHORT_LOG)
+    first, evicting, other = leader_first(world)
+    evicting.store.evicts = True
+    write(first, 30)
+    world.run(2)
+    evicting.store.evict(b"k7")
+    other.kill()
+    if is_leader:
+        ask(first, "INCR", "n", **QUORUM)
+        first.kill()
+        evicting.store.evicts = False
+        other.start()
+        world.run(3)
+        first.start()
+    else:
+        other.store.keys = Keys()
+        other.start()
+        settle(world)
+        evicting.store.evicts = False
+    world.run(3)
+    settle(world)
+    assert [stored(one, "k7") for one in world.machines.values()] == [b"7"] * 3
