@@ -215,6 +215,10 @@ class CatchUp:
             return True
         return sender.status.origin != origin if sender.status else self.is_absent(place_of(origin))
 
+    def orphaned(self, mine: Seen) -> Seen:
+        """Return the positions in the origins that have gone, of which no log will send more."""
+        return {origin: last for origin, last in mine.items() if self._has_gone(origin)}
+
     def _departures(self) -> Iterator[tuple[int, int]]:
         origins = self._copy.origins
         for origin in filter(self._has_gone, remote_origins(origins)):

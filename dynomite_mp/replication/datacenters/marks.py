@@ -76,6 +76,11 @@ class Marks:
         for origin, number in vector.items():
             self.add(origin, Mark(number, clock))
 
+    def limit(self, most: Mapping[int, int]) -> None:
+        """Lower the marks of those origins to their positions in that vector."""
+        for origin in self.writes.keys() & most.keys():
+            self.writes[origin] = self.writes[origin]._replace(number=min(self.writes[origin].number, most[origin]))
+
     def join(self, other: "Marks") -> None:
         for origin, mark in other.writes.items():
             self.add(origin, mark)
