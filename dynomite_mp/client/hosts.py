@@ -68,6 +68,7 @@ def _nested(found: dict[str, Any], asked: Host) -> Topology:
     """A C node names neither its client port nor its hash."""
     racks = [(dc["name"], rack) for dc in found["dcs"] for rack in dc["racks"]]
     servers = [(datacenter, rack["name"], one) for datacenter, rack in racks for one in rack["servers"]]
+    servers = [(datacenter, rack, one | one.get("advertised", {})) for datacenter, rack, one in servers]
     hosts = tuple(
         Host(
             one["host"], int(one.get("client_port", asked.port)), rack, datacenter,

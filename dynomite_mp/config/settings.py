@@ -127,7 +127,8 @@ class Config:
         default_doc="the address of dyn_listen", example="10.0.0.1:8101")
     client_advertise: Address | None = setting(
         "addresses", read.read_advertise, None,
-        "Address at which clients reach this node, for SENTINEL, CLUSTER, MOVED, ROLE and INFO: host or host:port.",
+        "Address at which clients reach this node, for SENTINEL, CLUSTER, MOVED, ROLE, INFO and DYNO TOPOLOGY: host or"
+        " host:port.",
         default_doc="the host of advertise, or else of listen, and the port of listen", example="203.0.113.1:8102")
     sentinel_listen: Address | None = setting(
         "addresses", read.read_listen, None,

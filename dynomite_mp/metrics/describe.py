@@ -8,6 +8,7 @@ The members come from gossip. The client port of a Netflix Dynomite node is not 
 a cluster uses one port on all nodes. The same holds for hash and hash tag, which have to be equal everywhere.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 from dynomite_mp.enums import NodeState
@@ -32,14 +33,17 @@ class ClusterDocument:
 
     # ---- Netflix Dynomite's format -----------------------------------------------------------------------------------
 
-    def nested(self) -> dict[str, Any]:
+    def nested(self, more: Callable[[NodeRow], dict[str, Any]] = lambda _: {}) -> dict[str, Any]:
+        """`more` returns further fields of a server."""
+
+        def server(node: Node) -> dict[str, Any]:
+            return self._server(node) | more(self._rows[node.host, node.port])
+
         return {
             "dcs": [
                 {
                     "name": dc.name,
-                    "racks": [
-                        {"name": rack.name, "servers": [self._server(node) for node in rack.nodes]} for rack in dc.racks
-                    ],
+                    "racks": [{"name": rack.name, "servers": list(map(server, rack.nodes))} for rack in dc.racks],
                 }
                 for dc in self._view.topology.datacenters
             ],

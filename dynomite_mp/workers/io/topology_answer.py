@@ -2,12 +2,16 @@
 
 Like the metrics, the data is read from shared memory without a message, so the reply needs neither the admin nor the
 gossip process. The document is built at most once a second, so frequent requests are cheap.
+
+A server also has `advertised` if its clients use another address than its peers. The other fields keep their meaning.
 """
 
+import ipaddress
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
+from typing import Any
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import NodeState
@@ -30,6 +34,7 @@ class TopologyAnswer:
         self._view = view
         self._slab: Slab | None = None
         self._answer: bytes | None = None
+        self.as_advertised: Callable[[Member], Member] = lambda member: member
 
     def take(self, view: ClusterView) -> None:
         self._view = view
@@ -44,8 +49,18 @@ class TopologyAnswer:
                 self._slab = Slab.open(self._slab_name)
             node = read_node(self._slab, self._identity)
             made = ClusterDocument(self._view, self._identity, health.node_state(node), node.cluster)
-            self._answer = json.dumps(made.nested(), separators=(",", ":")).encode()
+            self._answer = json.dumps(made.nested(self._advertised), separators=(",", ":")).encode()
         return self._answer
+
+    def _advertised(self, row: NodeRow) -> dict[str, Any]:
+        """Only the nodes of this datacenter tell this node where clients reach them."""
+        known = self._member(row, True)
+        told = self.as_advertised(known) if row.dc == self._identity.dc else known
+        if _is_loopback(told.host) and not _is_loopback(known.host):  # other machines come through a proxy
+            return {}
+        if (told.host, told.client_port, told.tls_port) == (known.host, known.client_port, known.tls_port):
+            return {}
+        return {"advertised": {"host": told.host, "client_port": told.client_port, "secure_port": told.tls_port}}
 
     def members(self, links: Iterable[PeerLink]) -> list[Member]:
         """Return the nodes for CLUSTER SLOTS. Their state comes from this worker's links; gossip lags by seconds."""
@@ -66,3 +81,10 @@ class TopologyAnswer:
         tls_port = row.tls_port if row.client_port else self._identity.tls_port
         node = replace(row.node(), generation=self._view.topology.local.generation)  # part of its name in the log
         return Member(node, row.client_port or self._identity.client_port, is_there, tls_port)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -4,10 +4,12 @@ import contextlib
 import os
 import shutil
 import signal
+from pathlib import Path
 
 import pytest
 import redis
 
+from dynomite_mp.client.hosts import Host, described
 from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
@@ -66,6 +68,15 @@ def test_a_client_leaves_a_partitioned_node(stage, block):
             stage.cuts.heal()
 
 
+def hosts_file(node):
+    return Path(node.conf["data_dir"]) / "cluster_hosts"
+
+
+def stored_hosts(node):
+    path = hosts_file(node)
+    return path.read_text().split() if path.exists() else []
+
+
 def is_closed(connection, *words):
     try:
         connection.call(*words)
@@ -74,15 +85,25 @@ def is_closed(connection, *words):
     return False
 
 
-def test_a_restarted_node_closes_a_client_that_has_not_asked_again_and_its_pub_sub(stage, block):
+@pytest.mark.parametrize("all_restart", [False, True])
+def test_a_restarted_node_closes_a_client_that_has_not_asked_again_and_its_pub_sub(stage, block, all_restart):
     if not stage.allows("partition"):
         pytest.skip("a partition needs root and nftables")
     *others, victim = lead_first(stage.cluster.nodes)
     host = block.take()
     with Resp(others[0].host, CLIENT_PORT, 60, host) as asking:
         asking.call("CLUSTER", "SLOTS")
-    victim.stop()
-    victim.start()
+    restarted = stage.cluster.nodes if all_restart else [victim]
+    if all_restart:
+        wait_for(lambda: all(host in stored_hosts(node) for node in restarted), 30, "the host to be stored")
+    for node in restarted:
+        node.stop()
+    if not all_restart:
+        hosts_file(victim).unlink(missing_ok=True)  # so only its peers know the host
+    for node in restarted:
+        node.start(wait=False)
+    for node in restarted:
+        node.wait_ready(60)
     wait_for(lambda: passes(victim, "settled"), 60, "the node to settle")
     with contextlib.ExitStack() as stack:
         writer, publisher, subscriber = (stack.enter_context(Resp(victim.host, CLIENT_PORT, 60, host)) for _ in "abc")
@@ -94,6 +115,10 @@ def test_a_restarted_node_closes_a_client_that_has_not_asked_again_and_its_pub_s
         wait_for(lambda: is_closed(writer, "INCR", "n"), 30, "the writer to be closed")
 
 
+def python_clients_hosts(node):
+    return sorted(host.address for host in described(node.call("DYNO", "TOPOLOGY"), Host(node.host)).hosts)
+
+
 def test_every_node_names_the_advertised_addresses():
     def advertise(nodes):
         for number, node in enumerate(nodes):
@@ -101,11 +126,13 @@ def test_every_node_names_the_advertised_addresses():
 
     with running_cluster(LAYOUTS["1x2"], prepare=advertise, **SETTINGS) as cluster:
         expected = [[b"node0.example", 7000], [b"node1.example", 7001]]
+        addresses = ["node0.example:7000", "node1.example:7001"]
         for node in cluster.nodes:
             wait_for(lambda at=node: sorted(owners(at)) == ["node0.example", "node1.example"], 60, "both hosts")
             assert sorted(owner[:2] for owner in node.call("CLUSTER", "SLOTS")[0][2:]) == expected
             assert node.call("CLUSTER", "NODES").count(b".example:700") == 2
             assert node.host not in str(node.call("CLUSTER", "SHARDS"))
+            wait_for(lambda at=node: python_clients_hosts(at) == addresses, 60, "both")
 
 
 def test_a_client_leaves_a_node_in_standby(stage):

@@ -10,6 +10,7 @@ Invariants:
 
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from dynomite_mp.datastore.redis.hidden import visible
@@ -40,11 +41,11 @@ NOT_EXECUTED: Final = frozenset(map(error_line, ("no_leader", "no_majority", "st
 
 
 class ClusterCommands:
-    def __init__(self, context: CommandContext, sessions: Sessions, watch: ServiceWatch) -> None:
+    def __init__(self, context: CommandContext, sessions: Sessions, watch: ServiceWatch, data_dir: Path | None) -> None:
         self._context = context
         self._sessions = sessions
         self._watch = watch
-        self._hosts = SentinelHosts(context, "cluster_host")
+        self._hosts = SentinelHosts(context, "cluster_host", data_dir)
         self.handlers: Handlers = {
             "cluster|slots": lambda session, _: self._owners(session, SlotMap.slots),
             "cluster|shards": lambda session, _: self._owners(session, SlotMap.shards),

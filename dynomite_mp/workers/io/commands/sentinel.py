@@ -16,6 +16,7 @@ import hashlib
 import math
 import socket
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
@@ -25,6 +26,7 @@ from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.hosts_file import HostsFile
 from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.service_watch import LOOK_S, STARTING, STOPPING, Outlook, Peer, ServiceWatch, own_contact
@@ -53,15 +55,18 @@ Answer = Callable[[Session, Outlook, str], Reply]
 class SentinelHosts:
     """The client hosts that have asked a node of this datacenter where to connect. `word` names their broadcast.
 
-    A client may never ask again, so two invariants hold:
+    A client may never ask again, so three invariants hold:
     - a broadcast follows every request, at once or after TELL_AGAIN_S;
-    - an io worker fetches the hosts of each node that has become reachable, because it may have missed broadcasts.
+    - an io worker fetches the hosts of each node that has become reachable, because it may have missed broadcasts;
+    - the hosts are kept in `data_dir`, because all nodes may restart together.
     """
 
-    def __init__(self, context: CommandContext, word: str = "sentinel_host") -> None:
+    def __init__(self, context: CommandContext, word: str = "sentinel_host", data_dir: Path | None = None) -> None:
         self._context = context
         self._word = word
-        self._asked_for_replicas_s: dict[str, float] = {}  # of every such host, the least recent first
+        self._file = HostsFile(data_dir / f"{word}s") if data_dir else None
+        stored = self._file.read() if self._file else ()
+        self._asked_for_replicas_s = dict.fromkeys(stored, -math.inf)  # of every such host, the least recent first
         self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
         self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
         self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
@@ -126,6 +131,8 @@ class SentinelHosts:
         self._fetched &= reachable
 
     def tick(self) -> None:
+        if self._file:
+            self._file.update(self._asked_for_replicas_s)
         since_s = self._context.loop.time() - TELL_AGAIN_S
         self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
         due = self._untold - self._told.keys()
@@ -158,6 +165,8 @@ class SentinelHosts:
 
     def _note(self, host: str, wants_replicas: bool) -> bool:
         known = self._asked_for_replicas_s
+        if self._file and host not in known:
+            self._file.is_outdated = True
         before_s = known.pop(host, -math.inf)
         known[host] = self._context.loop.time() if wants_replicas else before_s
         if len(known) > HOSTS_MOST:
@@ -175,13 +184,14 @@ class Sentinel:
         channels: Channels,
         blocked: BlockedClients,
         is_cluster_client: Callable[[Session], bool],
+        data_dir: Path | None,
     ) -> None:
         self._context = context
         self._watch = watch
         self._channels = channels
         self._blocked = blocked
         self._is_cluster_client = is_cluster_client
-        self._hosts = SentinelHosts(context)
+        self._hosts = SentinelHosts(context, data_dir=data_dir)
         self._announced = Outlook()  # the last one that had a master
         self._has_master = False
         self._sweep: asyncio.Task[None] | None = None

@@ -1,6 +1,7 @@
 """Commands that the io worker answers from what it knows of the cluster and of the connection."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,15 @@ def test_the_topology_is_what_http_says(tmp_path: Path) -> None:
         assert json.loads(answer())["dcs"][0]["name"] == "dc-a"
         answer.take(PUBLISHED)
         assert json.loads(answer()) == one(admin, "/cluster_describe").document
+
+
+@pytest.mark.parametrize(("host", "is_named"), [("203.0.113.1", True), ("127.0.0.1", False), ("localhost", False)])
+def test_the_topology_has_a_client_address_unless_it_is_on_loopback(tmp_path: Path, host: str, is_named: bool) -> None:
+    with healthy_admin(tmp_path) as admin:
+        answer = TopologyAnswer(admin.node.fabric.name, CONFIG, PUBLISHED)
+        answer.as_advertised = lambda member: replace(member, client_host=host)
+        servers = [s for dc in json.loads(answer())["dcs"] for rack in dc["racks"] for s in rack["servers"]]
+        assert any("advertised" in server for server in servers if server["host"] != "::1") == is_named
 
 
 def test_the_topology_is_made_anew_once_a_second(tmp_path: Path) -> None:
