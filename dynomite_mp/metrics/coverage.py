@@ -13,6 +13,8 @@ from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, node_id
 from dynomite_mp.replication.log.shards import Shard, member_of, shards_of
 
+WITHOUT_LOG: Final = "without the log"
+"""The role of a replica that uses fan-out while another one leads the log. It gets no writes."""
 SERVING: Final = "serving"
 """The role of a working replica in a cluster without the replication log."""
 LEVELS: Final = ("none", "one", "majority", "all")
@@ -45,7 +47,7 @@ def shard_health(datacenter: Datacenter, reports: Mapping[str, NodeReport], *, h
         if has_log:
             rows = [_logged(shard.name, node, views.get((shard.name, node), {})) for node in nodes]
         else:
-            rows = [ReplicaRow(shard.name, node, _plain_role(node, reports)) for node in nodes]
+            rows = [ReplicaRow(shard.name, node, _plain_role(node, reports, nodes)) for node in nodes]
         found.append(_judged(shard, rows))
     return found
 
@@ -61,12 +63,15 @@ def _logged(shard: str, node: str, views: Mapping[str, ReplicaRow]) -> ReplicaRo
     return views.get(node, heard)
 
 
-def _plain_role(node: str, reports: Mapping[str, NodeReport]) -> str:
+def _plain_role(node: str, reports: Mapping[str, NodeReport], replicas: Iterable[str]) -> str:
     if (own := reports.get(node)) is None:
         is_reached = any(all(one.node != node for one in report.unreached) for report in reports.values())
         return SERVING if is_reached else "unreachable"
     if own.datastore_error:
         return "no datastore"
+    logged = (row for one in replicas if one in reports for row in reports[one].replicas)
+    if not own.replicas and any(row.role == "leader" for row in logged):
+        return WITHOUT_LOG
     return SERVING if own.state == "NORMAL" else own.state.lower()
 
 

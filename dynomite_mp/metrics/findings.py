@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOSS, UNSYNCED
-from dynomite_mp.metrics.coverage import SERVING
+from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
 from dynomite_mp.metrics.survey import Survey
@@ -38,6 +38,7 @@ ROLES: Final = {
     "full sync": ("is running a full sync", WAIT),
     "no datastore": ("cannot use its datastore", SEE_LOG),
     "unknown data": ("has keys that are not in the log", "See 'Foreign data' in the manual's page on recovery."),
+    WITHOUT_LOG: ("uses fan-out, and gets no writes from the leader", "Remove `replication: fanout`, or upgrade it."),
     "unreachable": ("sends no heartbeats", "If the node is not just starting, read its log."),
 }
 EFFECTS: Final = {

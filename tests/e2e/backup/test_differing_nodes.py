@@ -1,11 +1,12 @@
 """Nodes whose files differ by mistake, or half way through a change, lose no keys and disturb no other client."""
 
 import json
+import shutil
 import signal
 
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
-from tests.kit.cluster import running_cluster
+from tests.kit.cluster import is_normal, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import at, fails, succeeds
 
@@ -43,3 +44,18 @@ def test_a_backup_through_a_node_with_fewer_databases_is_refused(tmp_path):
         assert "make the backup through that node" in fails("backup", "create", tmp_path, *at(narrow))
         assert succeeds("backup", "create", tmp_path, *at(whole))["keys"] == 2
         assert "name a node that has them all" in fails("restore", tmp_path, "--replace", *at(narrow))
+
+
+def test_a_node_that_uses_fanout_beside_the_log_is_no_source(tmp_path):
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, replication="log") as cluster:
+        cluster.wait_leading()
+        first, _, replaced = cluster.nodes
+        assert first.call("SET", "old", 1) == b"OK"
+        replaced.stop()
+        shutil.rmtree(replaced.conf["data_dir"])
+        replaced.conf["replication"] = "fanout"
+        replaced.start()
+        wait_for(lambda: is_normal(replaced), 60, "its repair")
+        wait_for(lambda: first.call("SET", "new", 1) == b"OK", 30, "a leader")
+        backup = succeeds("backup", "create", tmp_path, "--rack", "r3", *at(first))
+        assert backup["keys"] == 2 and backup["sources"] != ["dc1/r3/0"]
