@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.log.messages import RemoteStatus, Status, known
 from dynomite_mp.protocol.log.moves import (
     Abstention,
     Accept,
@@ -144,7 +145,7 @@ class Mover:
         def has_leaders(address: str) -> bool:
             datacenter = nodes[self._configured.ids[address]].dc
             shards = node.remote.get(datacenter, node.shards) if node is not None else ()
-            return node is None or all(any(one.term > 0 for one in node.statuses(shard).values()) for shard in shards)
+            return node is None or all(any(map(_can_fill, node.statuses(shard).values())) for shard in shards)
 
         self.excluding = {
             address
@@ -447,3 +448,8 @@ def described(cluster_map: ClusterMap) -> str:
     if cluster_map.target:
         return "requests are paused for the switch" if cluster_map.is_paused else "keys are being copied"
     return f"{len(cluster_map.nodes)} nodes, no change is under way"
+
+
+def _can_fill(status: Status) -> bool:
+    """A shard of another datacenter starts to fill only when this leader has named its origin."""
+    return status.term > 0 and (status.remote is None or bool(known(RemoteStatus, status.remote).origin))
