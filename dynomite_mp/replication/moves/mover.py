@@ -43,7 +43,7 @@ from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions, pause_obstacles
 from dynomite_mp.replication.moves.next_logs import latest_homes
-from dynomite_mp.replication.moves.pinning import differing, rings_of
+from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
 from dynomite_mp.replication.moves.ranges import union
 
@@ -86,6 +86,8 @@ class Mover:
         self._unmapped: dict[str, Report] = {}  # while there is no map, by address
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
+        self._unlisted: dict[str, float] = {}  # when nodes with keys that its seeds lack last listed it, by id
+        self._unanswered: set[str] = set()  # the addresses of peers that have not reported on their connection
         self.was_removed = False
         self.last_pause = ""
         """If the last pause has ended without a switch: a node that it waited for, and why."""
@@ -114,7 +116,7 @@ class Mover:
         stored = self.store.stored
         if stored.map is not None:
             return stored.id in stored.map.voters
-        if self._contacts or self.excluding:
+        if self._contacts or self.excluding or self.omitted:
             return False
         # A node gives way to a majority, and without keys also to one node that has some.
         contradicting, peers = self.contradicting, len(self._peers_reports())
@@ -133,6 +135,14 @@ class Mover:
     def contradicting(self) -> list[str]:
         """Without a map: the addresses of the peers that route by other tokens."""
         return [address for address, report in self._peers_reports().items() if differing(self._rings, report.rings)]
+
+    @property
+    def omitted(self) -> list[str]:
+        """Without a map: the ids of running nodes that its seeds lack, if they could serve its keys without it."""
+        if not self._unlisted or self.map.version:
+            return []
+        running = [one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS]
+        return outnumbering(self._configured.layout, self._local.dc, running)
 
     def _note_excluding(self) -> None:
         """Nothing fills a rack that was added only to its own nodes' seeds. Once a peer lists the rack, and that peer's
@@ -225,6 +235,7 @@ class Mover:
 
     def on_link(self, address: str) -> None:
         """A connection to that node is up."""
+        self._unanswered.add(address)
         self.send(address, self._report()._replace(wants_answer=True))
 
     def order(self, wanted: ClusterMap | None) -> None:
@@ -267,6 +278,10 @@ class Mover:
             self._outsiders[address] = report, self._now_ms
         if not self.map.version:
             self._unmapped[address] = report
+            if envelope.sender in self.map.participants:
+                self._unanswered.discard(address)
+            elif envelope.sender and report.is_pinned and self._is_listed_by(report):
+                self._unlisted[envelope.sender] = self._now_ms
         if report.wants_answer:
             self.answer(envelope, self._report())
 
@@ -366,7 +381,11 @@ class Mover:
             return min(self._limits.silence_ms / 2, IDLE_TICK_MS)
         if not (self.is_member and all(map(self._is_listed_by, self._peers_reports().values()))):
             return IDLE_TICK_MS * 0.9
-        return IDLE_REPORT_MS if self.map.version else math.inf
+        if self.map.version:
+            return IDLE_REPORT_MS
+        # A peer whose seeds lack this node may have no address to answer to, and gives way only while it is told.
+        is_ignored = self._host.log is not None and not self._unanswered.isdisjoint(self.map.ids)
+        return IDLE_TICK_MS * 0.9 if is_ignored else math.inf
 
     def _tell(self, report: Report) -> None:
         if not self.is_member:

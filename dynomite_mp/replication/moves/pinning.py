@@ -5,7 +5,7 @@ another address, another datacenter, or another rack with the same shards.
 """
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.replication.log.shards import member_of
@@ -23,6 +23,17 @@ def rings_of(layout: Layout) -> dict[str, int]:
 def differing(own: Mapping[str, int], theirs: Mapping[str, int]) -> list[str]:
     """The datacenters and racks that both know, and divide differently."""
     return [name for name, ring in theirs.items() if own.get(name, ring) != ring]
+
+
+def outnumbering(own: Layout, datacenter: str, running: Iterable[str]) -> list[str]:
+    """Return the ids of the running nodes that a node does not list, if it must give way to them.
+
+    It must if they are half of its datacenter or more, or if it lists no other node. Both sides would acknowledge
+    writes that the other never gets. Fewer nodes, or another datacenter, may just be being removed from the seeds.
+    """
+    others = sorted(set(running) - own.nodes.keys())
+    near = sum(one.endswith(f"@{datacenter}") for one in others)
+    return others if len(own.nodes) == 1 or near >= sum(node.dc == datacenter for node in own.nodes.values()) else []
 
 
 def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:

@@ -75,6 +75,11 @@ def alerts_of(mover: Mover) -> list[str]:
             f"{', '.join(sorted(mover.excluding)[:3])} has keys and does not replicate them to this node's rack, so "
             "this node serves no keys; add it with dynomite-mp topology apply --add"
         ]
+    if omitted := mover.omitted:
+        return [
+            f"`dyn_seeds` lacks running nodes that have keys and list this one ({', '.join(omitted[:3])}), so this "
+            "node serves no keys; correct it and restart this node. If you are removing those nodes, stop them"
+        ]
     if mover.was_removed:
         return ["this node has been removed from the cluster and serves no keys; stop it"]
     if not mover.is_member and mover.id not in mover.map.participants:

@@ -152,3 +152,21 @@ def test_a_filled_datastore_behind_one_of_two_shards_is_refused(nodes):
     assert not is_ready(members[0])
     assert lender.call("flushall") == b"OK"
     wait_for(lambda: not refuses(members[0]), 30)
+
+
+def test_a_replica_whose_seeds_lack_the_other_racks_serves_no_keys_until_they_stop(nodes):
+    *others, alone = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
+    values = fill(alone, 20)
+    wait_for(lambda: all((node.directory / "data" / "cluster-map.json").exists() for node in others), 30)
+    alone.conf["dyn_seeds"] = []
+    alone.restart()
+    wait_for(lambda: refuses(alone) and "`dyn_seeds` lacks" in alerts(alone) and not is_ready(alone), 30)
+    assert "not a member" in str(alone.call("set", "new", "1"))
+    backup = alone.command("backup", "create", str(alone.directory / "backups"), "--conf", str(alone.conf_path))
+    assert backup.returncode == 1 and "serves no keys" in backup.stderr
+    assert refuses(alone) and read(others[0], list(values)) == values
+
+    for node in others:
+        node.stop()
+    wait_for(lambda: not refuses(alone), 30)
+    assert read(alone, list(values)) == values

@@ -143,7 +143,7 @@ class MoveService:
 
     def _set_gate(self) -> None:
         gate, config, now_s = OPEN, self._context.config, self._loop.time()
-        self._excluded_s = (self._excluded_s or now_s) if self.mover.excluding else None
+        self._excluded_s = (self._excluded_s or now_s) if self.mover.excluding or self.mover.omitted else None
         if self._excluded_s and config.enable_gossip and now_s < self._excluded_s + config.timeout / 1000:
             gate = self._refusal if self.refuses else HELD  # gossip is about to tell the peers of this node
         elif self.refuses or not self.mover.is_member:
