@@ -24,8 +24,8 @@ dyn_o_mite:
   # address of dyn_listen.
   #advertise: 10.0.0.1:8101
 
-  # Address at which clients reach this node, for the replies to SENTINEL, ROLE and INFO: host or host:port.
-  # Default: the host of advertise, or else of listen, and the port of listen.
+  # Address at which clients reach this node, for SENTINEL, CLUSTER, MOVED, ROLE, INFO and DYNO TOPOLOGY: host or
+  # host:port. Default: the host of advertise, or else of listen, and the port of listen.
   #client_advertise: 203.0.113.1:8102
 
   # A port that answers only what a Redis Sentinel answers. It has its own password, sentinel_password. The client

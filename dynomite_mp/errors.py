@@ -344,7 +344,11 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: SENTINEL {name} is not served, because the nodes elect their own leaders; see SENTINEL HELP",
     ),
     ("no_master", "-ERR dynomite-mp: this node names no master, because it cannot serve; ask another Sentinel"),
-    ("no_slots", "-CLUSTERDOWN dynomite-mp: this node names no owners, because it cannot serve; ask another node"),
+    (
+        "no_slots",
+        "-CLUSTERDOWN dynomite-mp: this node names no owners, because it cannot serve; ask another node",
+        NOT_YET,
+    ),
     (
         "keys_incomplete",
         "-ERR dynomite-mp: this node is catching up, so it cannot list or count its keys; ask another replica",

@@ -6,10 +6,7 @@ tells a value from the zeros that a power failure has left in its place.
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from libc.stdint cimport int64_t
-from libc.string cimport memchr
-
-cdef extern from "<strings.h>":
-    int strncasecmp(const char*, const char*, size_t) nogil
+from libc.string cimport memchr, strncasecmp
 
 cdef enum:
     AOF_SHORT = -1                  # the bytes end within a command
