@@ -257,11 +257,21 @@ class Outage:
     # ---- the operator
 
     def _operate(self):
-        """Take the first choice that `recover` offers."""
+        """Take the first choice that `recover` offers. If replicas name different logs, empty those with the older."""
+        for shard in self.world.shards:
+            machines = [one for one in map(self.world.machines.get, shard.members) if one.node]
+            replicas = {one: one.node.replicas[shard.name] for one in machines}
+            ids = {one: replica.copy.ballot.log_id for one, replica in replicas.items()}
+            if len(set(ids.values()) - {0}) > 1 and any("cluster" in one.trouble for one in replicas.values()):
+                older = [one for one, own in ids.items() if 0 < own < max(ids.values())]
+                self.note("the operator empties", *(one.member for one in older))
+                self.damage(older, DAMAGES["new_disk"])
+                self.switch_on(older)
+                return
         for machine in self.world.machines.values():
             for replica in machine.node.replicas.values() if machine.node else ():
                 stuck = replica.diagnosis() or replica.remote_diagnosis()
-                if stuck and stuck.choices[0].leader and recovery_rows(machine.node):
+                if stuck and stuck.choices and stuck.choices[0].leader and recovery_rows(machine.node):
                     self.note("the operator chooses", machine.member, stuck)
                     machine.happen(machine._life, machine.node.decide, _order(stuck.choices[0]))
                     for key in self.keys:
