@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dynomite_mp.disk import journal
-from dynomite_mp.protocol.log.entries import RESERVED, pack, unpack
+from dynomite_mp.protocol.log.entries import RESERVED, unpack
 from dynomite_mp.protocol.log.messages import Contents
-from dynomite_mp.replication.log.stored_state import Record
+from dynomite_mp.replication.log.stored_state import FORMAT, Record
 from tests.kit.cluster import many
 from tests.kit.load.disk_store import DiskStore, running_store
 from tests.kit.nodes import wait_for
@@ -44,7 +44,7 @@ engine.Opened.write = dying_write
 
 
 def write_round(store: DiskStore, number: int) -> None:
-    record = pack(Record(1, 7, 1, number, number, (), Contents.EXACT, {}, {}))
+    record = Record(FORMAT, 7, 1, number, number, (), Contents.EXACT, {}, {}).stored()
     pairs = [word for key in KEYS for word in (key, number)]
     with store.connect() as client:
         assert many(client, [("MULTI",), ("MSET", *pairs), ("SET", POSITION, record), ("EXEC",)])[-1] == [b"OK"] * 2
