@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.backup import create
+from dynomite_mp.backup.currency import doubt_in
 from dynomite_mp.backup.progress import now_ms, time_text
 from dynomite_mp.replication.log.stored_state import ballot_in
 from tests.kit import damage
@@ -28,7 +29,14 @@ def follower(cluster):
     cluster.wait_leading()
     cluster.wait_equal()
     leader = cluster.leader_of(b"key")
-    return next(node for node in cluster.nodes if node is not leader)
+    found = next(node for node in cluster.nodes if node is not leader)
+
+    def is_current():  # after an earlier test's sync, a backup would choose another source
+        is_serving = document(found, "/backup/node")["state"] == "NORMAL"
+        return is_serving and not doubt_in(document(found, "/health/cluster"))
+
+    wait_for(is_current, 30)
+    return found
 
 
 def flush_datastore(node):
@@ -60,11 +68,15 @@ def test_another_rack_is_read_after_a_full_sync_at_the_source(follower, tmp_path
     def start_and_flush(source, **options):
         start(source, **options)
         if flushes:
+            with follower.store() as store:  # a flush would end a snapshot that is being made, and its connection
+                wait_for(lambda: b"rdb_bgsave_in_progress:0" in store.call("INFO", "persistence"), 30, "the snapshot")
+                wait_for(lambda: b"state=wait_bgsave" not in store.call("INFO", "replication"), 30, "the snapshot")
             flush_datastore(flushes.pop())
 
     monkeypatch.setattr(create._Source, "start", start_and_flush)
     result = succeeds("backup", "create", tmp_path, *at(follower))
-    assert result["keys"] == KEYS and any("began a full sync" in note for note in result["notes"])
+    # The node reports its state once a second, so the backup may notice either the sync or the state during it.
+    assert result["keys"] == KEYS and any("while it was read" in note for note in result["notes"]), str(result)
 
 
 def may_have_evicted(node):
