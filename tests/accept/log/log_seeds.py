@@ -20,6 +20,7 @@ TOPIC = "log_seeds"
 TITLE = "simulated clusters with the replication log keep the contract, and every mutant is caught"
 WITHOUT_CLOCK = tuple(name for name in FAULTS if name != "clock")
 SHORT_LOG = Limits(log_bytes=20_000, recent_bytes=5_000)
+SUSPENDED = Plan(faults=("suspend",), overlap=1)
 PLANS = {
     # name: (plan, seeds)
     "quorum": (Plan(nodes_per_rack=2, clients_per_node=1), 1000),
@@ -27,10 +28,11 @@ PLANS = {
     "two-racks": (Plan(racks=2, overlap=1, faults=WITHOUT_CLOCK), 100),  # two nodes may blame the wrong clock
     "five-racks": (Plan(racks=5, overlap=3, clients_per_node=1), 100),
     "short-log": (Plan(limits=SHORT_LOG), 100),
+    "suspended": (SUSPENDED, 100),
 }
 MUTANT_PLANS = {
-    "without fencing": Plan(faults=("pause",), think_ms=15),  # a partitioned leader steps down by itself
-    "without the stored position": Plan(),
+    "without fencing": SUSPENDED,  # a leader that is only paused or only partitioned steps down by itself
+    "without the stored position": Plan(faults=("store_older", "store_empty"), overlap=1),
     "without reconnecting": Plan(level="DC_ONE", overlap=1, faults=("kill", "term")),
 }
 MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000

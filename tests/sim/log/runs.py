@@ -148,6 +148,18 @@ def _paused(pause):
     return lambda: pause(False)
 
 
+def _suspended(world, machine):
+    """A suspended virtual machine receives nothing. So it does not learn that the others have stopped hearing it."""
+    heal = partition(world, [machine.member])
+    machine.pause(True)
+
+    def end():
+        machine.pause(False)
+        heal()
+
+    return end
+
+
 def _store_restarted(machine, keys=None):
     machine.stop_store()
 
@@ -232,6 +244,8 @@ FAULTS = {
     "partial": lambda world, machine: partition(world, [machine.member], _other(world, machine)),
     "clock": _clock_jump,
 }
+ALL_FAULTS = {**FAULTS, "suspend": _suspended}
+"""A plan has the faults beyond FAULTS only if it names them."""
 LOSING = frozenset({"store_older", "store_empty", "new_machine", "power", "clock"})
 """A replica forgets writes. The contract allows that for a minority, so the cluster recovers before the next one."""
 SPLITTING = frozenset({"partition", "rack_partition", "one_way"})
@@ -309,7 +323,7 @@ class Run:
             machines.remove(machine)
             self.events.append(f"{self.now_s:.3f} {name} {machine.member}")
             names.append(name)
-            ends.append((name, machine, FAULTS[name](world, machine)))
+            ends.append((name, machine, ALL_FAULTS[name](world, machine)))
             world.run(rng.choice((0.0, 0.002, 0.05, 0.6, 1.5)))
         world.run(rng.choice((0.01, 0.3, 1.2, 2.0)))
         rng.shuffle(ends)
