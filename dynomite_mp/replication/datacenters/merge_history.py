@@ -24,7 +24,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.surroundings import Surroundings
 
-UNREAD_MOST: Final = 8  # entries; a merge reads so many by itself
+UNREAD_MOST: Final = 8  # a merge may start when at most this many log entries are unread
 SLICE_ENTRIES_LEAST: Final = 4  # more than clients append between two slices
 EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes of their keys
 DROPPED_AT_ONCE: Final = 20_000  # writes

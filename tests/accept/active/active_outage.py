@@ -16,7 +16,7 @@ import psutil
 from tests.kit.cluster import many, running_cluster
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.outage import cut_off
+from tests.kit.scenarios.outage import partitioned
 
 TOPIC = "active"
 TITLE = "healing needs the same memory after a long outage as after a short one, and delays no client"
@@ -63,7 +63,7 @@ def peak_mib(node: Node) -> float:
 def measure(megabytes: int) -> Result:
     with running_cluster(LAYOUT, replication="log", anti_entropy_interval_ms=0) as cluster:
         *others, absent = cluster.nodes
-        with cut_off(absent, others):
+        with partitioned(absent, others):
             increments = load([others[0], absent], megabytes)
         is_over, waits, began_s = threading.Event(), list[float](), time.monotonic()
         probes = [threading.Thread(target=probe, args=(node, is_over, waits)) for node in cluster.nodes]

@@ -1,11 +1,11 @@
-"""Datacenters are replaced, restored, lost and cut off. tests/unit/replication/log/test_catch_up.py has more."""
+"""Datacenters are replaced, restored, lost and partitioned. tests/unit/replication/log/test_catch_up.py has more."""
 
 import pytest
 
 from tests.kit import damage, releases
 from tests.kit.cluster import contents, is_normal, many, running_cluster
 from tests.kit.nodes import wait_for
-from tests.kit.scenarios.outage import cut_off
+from tests.kit.scenarios.outage import partitioned
 
 pytestmark = pytest.mark.slow
 LAYOUT = {name: {"r1": "o"} for name in ("dc1", "dc2", "dc3")}
@@ -60,7 +60,7 @@ def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(cluster):
     first, writer, third = cluster.nodes
     write(first, "SET long:text old", "SET long:count 1", *(f"SET long:gone{number} v" for number in range(100)))
     wait_for(lambda: writer.call("EXISTS", "long:gone99"), PATIENCE_S)
-    with cut_off(writer, [first, third]):
+    with partitioned(writer, [first, third]):
         write(writer, "SET long:text new", "INCR long:count", *(f"DEL long:gone{number}" for number in range(100)))
         overflow(first)
         overflow(writer)
@@ -87,7 +87,7 @@ def test_the_survivors_of_a_lost_datacenter_become_equal_without_a_repair(cluste
     first, second, lost = cluster.nodes
     write(lost, "SET last:gone v", "INCR last:count")
     wait_held(cluster.nodes, "last:", {"last:gone": b"v", "last:count": b"1"})
-    with cut_off(second, [first, lost]):
+    with partitioned(second, [first, lost]):
         write(lost, "DEL last:gone", "INCR last:count", "SET last:new v")
         wait_for(lambda: first.call("EXISTS", "last:new"), PATIENCE_S)
         lost.stop()

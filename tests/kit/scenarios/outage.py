@@ -13,7 +13,7 @@ def _reaches(node: Node, other: Node) -> bool:
 
 
 @contextlib.contextmanager
-def cut_off(node: Node, others: Sequence[Node]) -> Iterator[None]:
+def partitioned(node: Node, others: Sequence[Node]) -> Iterator[None]:
     """Each node is a datacenter. A node that is stopped or restarted meanwhile forgets the order."""
     pairs = [pair for other in others for pair in ((node, other), (other, node))]
     for one, other in pairs:

@@ -1,4 +1,4 @@
-"""Runs in which datacenters of unequal shapes are cut off, lost, replaced and restored, with logs that overflow.
+"""Runs in which datacenters of unequal shapes are partitioned, lost, replaced and restored, with logs that overflow.
 
 Each seed draws one to three datacenters, limits, a link and a subset of the faults. When the faults end, an operator
 does what `recover` offers. The run then asserts:

@@ -1,4 +1,4 @@
-"""Datacenters that are lost, replaced, restored, or cut off for longer than their logs reach, in the simulator."""
+"""Datacenters that are lost, replaced, restored, or partitioned for longer than their logs reach, in the simulator."""
 
 import copy
 
@@ -20,7 +20,7 @@ def write(machine, *texts):
         assert isinstance(call(machine, *text.split()), bytes | int), text
 
 
-def cut_off(machine):
+def isolate(machine):
     """Until a leader notices that, it keeps the entries that it sends in memory."""
     heal = partition(machine.world, datacenter_of(machine.world, machine))
     machine.world.run(2.3)
@@ -73,7 +73,7 @@ def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(writer):
     world, *sides = datacenters(limits=SHORT_LOG)
     write(sides[0], "SET text old", "SET count 1", "SADD set a", *(f"SET gone{number} v" for number in range(100)))
     settled(world)
-    heal = cut_off(sides[0])
+    heal = isolate(sides[0])
     write(sides[writer], "SET text new", "INCR count", "SADD set b", *(f"DEL gone{number}" for number in range(100)))
     overflow(*sides)
     heal()
@@ -85,7 +85,7 @@ def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(writer):
 @pytest.mark.parametrize("overflowing", [(0,), (1,), (0, 1)])
 def test_of_concurrent_overwrites_the_later_wins_after_an_overflow(overflowing):
     world, *sides = datacenters(limits=SHORT_LOG)
-    heal = cut_off(sides[0])
+    heal = isolate(sides[0])
     for machine, text in zip(sides * 2, ("SET a earlier", "SET b earlier", "SET b later", "SET a later"), strict=True):
         write(machine, text)
     overflow(*(sides[at] for at in overflowing))
@@ -96,7 +96,7 @@ def test_of_concurrent_overwrites_the_later_wins_after_an_overflow(overflowing):
 
 def test_increments_of_both_sides_are_added_if_one_log_still_has_its_own():
     world, one, other = datacenters(limits=SHORT_LOG)
-    heal = cut_off(one)
+    heal = isolate(one)
     write(one, "INCRBY n 10")
     write(other, "INCR n", "INCR n")
     overflow(one)
@@ -110,7 +110,7 @@ def test_a_value_that_has_all_writes_wins_although_its_clock_was_behind():
     one.clock_offset_us = 900_000
     write(one, "SET k first")
     world.run(0.2)
-    heal = cut_off(one)
+    heal = isolate(one)
     write(other, "SET k second")
     overflow(one, other)
     heal()
@@ -120,8 +120,8 @@ def test_a_value_that_has_all_writes_wins_although_its_clock_was_behind():
 
 @pytest.mark.parametrize("limits", [None, SHORT_LOG], ids=["whole logs", "trimmed logs"])
 @pytest.mark.parametrize("is_noticed", [True, False], ids=["copied files", "snapshot"])
-@pytest.mark.parametrize("is_cut_off", [False, True], ids=["linked", "cut off"])
-def test_a_restored_datacenter_gets_its_own_writes_back_and_sends_its_new_ones(is_cut_off, is_noticed, limits):
+@pytest.mark.parametrize("is_isolated", [False, True], ids=["linked", "isolated"])
+def test_a_restored_datacenter_gets_its_own_writes_back_and_sends_its_new_ones(is_isolated, is_noticed, limits):
     world, one, other = datacenters(limits=limits)
     write(one, "SET kept v", "SET gone v", "INCR n")
     settled(world)
@@ -130,7 +130,7 @@ def test_a_restored_datacenter_gets_its_own_writes_back_and_sends_its_new_ones(i
     restart()  # so both histories have the same epoch
     write(one, "DEL gone", *(f"SET later{number} v" for number in range(10)), "INCR n")
     settled(world)
-    restart, heal = FAULTS["kill"](world, one), cut_off(one) if is_cut_off else lambda: None
+    restart, heal = FAULTS["kill"](world, one), isolate(one) if is_isolated else lambda: None
     one.store.keys = keys
     one.restore(copy.deepcopy(disks))
     for disk in one.disks.values():
@@ -167,7 +167,7 @@ def test_the_survivors_of_a_lost_datacenter_become_equal_without_a_repair(shapes
 
 def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
     world, one, other, absent = datacenters(3, limits=Limits(history_bytes=20_000))
-    heal, sizes = cut_off(absent), []
+    heal, sizes = isolate(absent), []
 
     def watch():
         sizes.extend(leader(machine).exchange.history.window.size_bytes for machine in (one, other, absent))
@@ -186,7 +186,7 @@ def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
 
 def test_nothing_is_merged_if_both_tables_overflow_until_an_operator_chooses():
     world, one, other = datacenters(limits=Limits(log_bytes=2000, recent_bytes=500))
-    heal = cut_off(one)
+    heal = isolate(one)
     for machine in (one, other):
         write(machine, *(f"SET {machine.datacenter}:{number} v" for number in range(150)))
     world.run(8)
