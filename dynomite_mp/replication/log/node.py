@@ -175,10 +175,11 @@ class LogNode:
         for coordinator in self._all:
             coordinator.tick()
 
-    def note_read(self, shard: Shard, keys: Sequence[bytes]) -> None:
-        """Takes one of a sample of the reads. Only one replica answers a read, and all of them evict."""
+    def note_read(self, shard: Shard, keys: Sequence[bytes], reader: str = "") -> None:
+        """Takes a sample of the reads that `reader` has answered. All replicas evict, and each counts a read once."""
         for member in shard.members:
-            self._around.send(member, shard.name, Touch(keys))
+            if member != reader:
+                self._around.send(member, shard.name, Touch(keys))
 
     def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
         """Every leader gets the order, and those that it is for log it."""

@@ -267,9 +267,15 @@ class LogService:
         self.node.note_order()
         self._log_path.wake()
 
-    def note_read(self, index: int, keys: Sequence[bytes]) -> None:
-        """Takes keys that a single replica has read for clients."""
-        self.node.note_read(self.node.shards[index], keys)
+    def note_reads(self, reads: dict[bytes, tuple[int, int]]) -> None:
+        """Takes keys that clients have read, each with its shard and the bit of the rack that was asked; 0: leader."""
+        groups: dict[tuple[int, int], list[bytes]] = {}
+        for key, reader in reads.items():
+            groups.setdefault(reader, []).append(key)
+        for (index, rack_bit), keys in groups.items():
+            shard = self.node.shards[index]
+            asked = (member for member in shard.members if 1 << self._racks.get(member, 64) == rack_bit)
+            self.node.note_read(shard, keys, next(asked, self.node.coordinators[index].leader))
 
     # ---- what the io worker asks
 

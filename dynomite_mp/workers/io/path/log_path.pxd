@@ -46,7 +46,7 @@ cdef class LogPath:
     cdef uint64_t reads_seen
     cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service; all bits: nothing evicts
     cdef uint32_t[RECENT_READS] recent_reads    # a hash of each, with its period of time
-    cdef dict touched               # by shard: the keys that the service is told at the next tick
+    cdef dict touched               # the argument of the service's note_reads at the next tick
     cdef object in_order            # makes a read travel among writes; None if the protocol cannot
     cdef public dict blocked        # has the keys for which clients of this io worker wait
     cdef public uint32_t await_id   # the command that asks a replica to report a key's next write

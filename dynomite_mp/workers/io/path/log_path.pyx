@@ -170,9 +170,10 @@ cdef class LogPath:
             return REFUSED
         if request.is_write:
             self.has_written = True
+            if self.touched:                        # a touch after the write would count a miss as a use of the value
+                for key in self.targets.forms.keys_of(p, n):
+                    self.touched.pop(key, None)
             return self.submit(request, row, p, n)
-        if self.sample_mask != ~<uint64_t>0:
-            self.note_read(request, p, n)
         if request.conflict == CONFLICT_LEAD or memmem(p, n, <char*>LOG_KEY, len(LOG_KEY)) != NULL:
             return self.submit(request, row, p, n)  # the leader refuses a key of the log
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
@@ -182,17 +183,21 @@ cdef class LogPath:
         return self.read_next(request, row, p, n, request.parent == NULL)
 
     cdef int note_read(self, Request* request, const char* p, size_t n) except -1:
-        """One replica answers a read, but all of them evict. So they are told of the first read of a key in each
-        period, which LRU needs, and of a sample of the others, which LFU needs."""
+        """One replica answers a read, but all of them evict. So the others are told of the first read of a key in
+        each period, which LRU needs, and of a sample of the rest, which LFU needs."""
         cdef uint32_t digest = 2166136261U, mark
         cdef size_t at
+        if self.sample_mask == ~<uint64_t>0 or request.leads_tried & (request.leads_tried - 1):
+            return 0                                # nothing evicts, or this is not the first attempt
         for at in range(min(n, <size_t>HASHED_BYTES_MOST)):
             digest = (digest ^ <unsigned char>p[at]) * 16777619U
         mark = digest + <uint32_t>(self.path.now_ns >> TOUCH_PERIOD_BITS)
         self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
         if self.recent_reads[digest % RECENT_READS] != mark or self.reads_seen >> 32 & self.sample_mask == 0:
             self.recent_reads[digest % RECENT_READS] = mark
-            self.touched.setdefault(self.shard_of(request.token), []).extend(self.targets.forms.keys_of(p, n))
+            reader = self.shard_of(request.token), request.leads_tried
+            for key in self.targets.forms.keys_of(p, n):
+                self.touched[key] = reader
             if not self.path.ticking:
                 self.path.start_ticking()
         return 0
@@ -225,6 +230,7 @@ cdef class LogPath:
                 continue
             self.owners.reads_elsewhere += distance != 0
             request.leads_tried |= <uint64_t>1 << rack
+            self.note_read(request, p, n)
             taken = self.targets.to_node(request, rack, row, p, n, is_first)
             if taken != DOWN:
                 return taken
@@ -237,6 +243,8 @@ cdef class LogPath:
         if self.service is None:                    # a read that the first io worker has left unanswered
             self.answers.fail(request, E_STATE)
             return REFUSED
+        if not (request.is_write or request.leads_tried):
+            self.note_read(request, p, n)
         asker = LogAsker.__new__(LogAsker)
         asker.request = request
         request.refs += 1
@@ -373,8 +381,9 @@ cdef class LogPath:
         for peer in self.unflushed:
             self.path.mark_dirty(peer)
         self.unflushed.clear()
-        while self.touched:
-            self.service.note_read(*self.touched.popitem())
+        if self.touched:
+            touched, self.touched = self.touched, {}
+            self.service.note_reads(touched)
             self.wake()
         if self.is_timed and not self.gathering.is_waiting():
             self.is_timed = False
