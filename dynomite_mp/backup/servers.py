@@ -12,6 +12,7 @@ from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
 from dynomite_mp.backup.rdb_file import Batch, is_reserved, packed_string, sealed, version_of
+from dynomite_mp.datastore.memcached import delayed_flush
 from dynomite_mp.errors import BackupError, Fate
 from dynomite_mp.protocol.memcache import items
 from dynomite_mp.protocol.redis.refusals import fate
@@ -194,7 +195,8 @@ class Memcached:
                 break
             time.sleep(CRAWLER_WAIT_S)
         while line.startswith(b"key="):
-            if not is_reserved(key := unquote_to_bytes(line[4:].partition(b" ")[0])):
+            key = unquote_to_bytes(line[4:].partition(b" ")[0])
+            if not is_reserved(key) and key != delayed_flush.KEY:  # it would flush the restored items
                 yield key
             line = self.connection.line()
         if line != b"END":

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.transactions import Transactions
 from dynomite_mp.datastore.memcached.writes import (
@@ -72,7 +73,7 @@ class MemcacheExecutor:
         """Do nothing, because this executor keeps no state between transactions."""
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
-        if command == FLUSH and not self._keyspace.is_flush_allowed:
+        if not self._keyspace.is_flush_allowed and (command == FLUSH or words_in(command)[1:2] == [DELAYED_FLUSH]):
             return Work(False, (), [], len(command), reply=FLUSH_OFF + b"\r\n")
         if command == FLUSH:
             return Work(True, (), None, len(command), has_other_keys=True)
@@ -118,7 +119,7 @@ class MemcacheExecutor:
         commands, now_ms = [], clock_ms()
         refused: list[tuple[Work, bytes]] = []
         for step in (step for work in works for step in work.plan):
-            text = text_of(relative_request(step.command, now_ms))
+            text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
             commands.append(self._ids.asked(text) if step.words[0] in HAVE_IDS else text)
             if step.words[0] in PROBED:
                 commands.append(text_of(peek(step.words[1])))

@@ -31,6 +31,8 @@ class Keyspace:
         self.is_flush_allowed = True
 
     def scan(self, cursor: int) -> Job[tuple[int, list[bytes]]]:
+        if not cursor:
+            yield from self._transactions.delayed.keep()
         after, *keys = yield KeyPage(b"%d" % cursor, 1)
         if not after.isdigit():
             raise trouble(after, "it must list its keys, so start it without -X and with the LRU crawler")
@@ -41,6 +43,7 @@ class Keyspace:
 
         Each replica lists its own keys, because it may hold items that the leader has evicted.
         """
+        self._transactions.delayed.flush = None
         if self._is_only_shard:
             self._transactions.flushes.note_own()
             (reply,) = yield from self._transactions.write([FLUSH_ALL], None, is_last=False)

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from typing import Final
 
 from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
@@ -25,6 +26,7 @@ from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of, peek, put
 
 ITEM_OVERHEAD_BYTES: Final = 1024
+CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")
 
 
@@ -34,6 +36,7 @@ class MemcacheStore:
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
         self._transactions = Transactions(shard, Flushes(options.own_flushes))
         self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
+        self._owns = owns
         self._seed = options.secret
         self._clock_ms = options.clock_ms
         self._ids = CasIds(1)
@@ -53,6 +56,10 @@ class MemcacheStore:
     @property
     def can_keep_all_keys(self) -> bool:
         return False
+
+    @property
+    def delayed_flush(self) -> DelayedFlush | None:
+        return self._transactions.delayed.flush
 
     def yield_when_full(self, has_successor: bool) -> None:
         """A full memcached evicts, so its leader stays."""
@@ -82,6 +89,9 @@ class MemcacheStore:
         self.is_full = is_small or settings.get(b"evictions") == b"off"
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
         self.evicts = True  # the position may be missing for that reason
+        yield from self._read_statistics()
+        if self._owns(KEY):
+            yield from self._transactions.delayed.read()
         return (yield from self._transactions.read_record())
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -89,10 +99,16 @@ class MemcacheStore:
 
     def check(self) -> Job[None]:
         yield from self._transactions.check()
-        told = yield from _statistics(b"stats\r\n")
+        told = yield from self._read_statistics()
         self._transactions.flushes.note_count(int(told.get(b"cmd_flush", 0)))
         evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))
         self.evicts = evictions > 0 or 2 * used >= limit
+
+    def _read_statistics(self) -> Job[dict[bytes, bytes]]:
+        told = yield from _statistics(b"stats\r\n")
+        ahead_s = int(told[b"time"]) - self._clock_ms() // 1000 if b"time" in told else 0
+        self._transactions.ahead_s = ahead_s if abs(ahead_s) > CLOCK_NOISE_S else 0
+        return told
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         """memcached counts time by a monotonic clock."""
@@ -126,8 +142,8 @@ class MemcacheStore:
         self, writes: Sequence[tuple[int, Write]], record: bytes, applied: Applied, *, is_last: bool
     ) -> Job[None]:
         """Apply writes, given with their sequence numbers, among which there is no flush."""
-        now_ms = self._clock_ms()
-        commands = [text_of(relative_request(write[3], now_ms)) for _, write in writes]
+        now_ms, ahead_s = self._clock_ms(), self._transactions.ahead_s
+        commands = [text_of(relative_request(write[3], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
         failed = []
         for (seq, write), reply in zip(writes, replies, strict=True):
@@ -166,6 +182,8 @@ class MemcacheStore:
 
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         keys = list(keys)
+        if KEY in keys:
+            yield from self._transactions.delayed.keep()
         replies = yield from self._transactions.read([text_of(peek(key)) for key in keys])
         items = (item_in(reply, now_ms // 1000) for reply in replies)
         return [(OVERWRITE, 0, (key,), put(key, item), b"", 0) for key, item in zip(keys, items, strict=True)]

@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, InterruptedRecord, Job
+from dynomite_mp.datastore.memcached.delayed_flush import KEY_IN_LINE, DelayedFlushItem
 from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache.items import item_in, line_of
@@ -47,6 +48,9 @@ class Transactions:
 
     def __init__(self, shard: str, flushes: Flushes) -> None:
         self.flushes = flushes
+        self.delayed = DelayedFlushItem()
+        self.ahead_s = 0
+        """How far memcached's clock is ahead of the node's."""
         self._counter_key, self._record_key = position_keys(shard)
         self._add = [line_of(b"ma", self._counter_key, b"v D%d" % step) for step in range(3)]
         self._count = FIRST_COUNT
@@ -75,7 +79,8 @@ class Transactions:
         self._record = record or self._record
         begin = 1 + self._count % 2
         head = [self._add[begin], self._put_record(record)] if record else [self._add[begin]]
-        replies = yield Exchange(b"".join((*head, *commands, self._add[is_last])), len(head) + len(commands) + 1)
+        payload = b"".join((*head, *commands, self._add[is_last]))
+        replies = yield Exchange(payload, len(head) + len(commands) + 1)
         first, last = _count_in(replies[0]), _count_in(replies[-1])
         expected, self._count = self._count + begin, self._count + begin + is_last
         if first not in (None, expected) or last not in (None, self._count):
@@ -83,6 +88,8 @@ class Transactions:
             raise DatastoreTrouble("another connection has changed the stored position, so this replica needs a sync")
         if last is None or (record and not replies[1].startswith(b"HD")):
             yield from self._store_position()
+        if KEY_IN_LINE in payload:
+            yield from self.delayed.read()
         return replies[len(head) : -1]
 
     def check(self) -> Job[None]:
@@ -90,6 +97,7 @@ class Transactions:
         replies = yield from self.write([line_of(b"mg", key) for key in (self._record_key, self._counter_key)], None)
         if replies[0].startswith(b"EN"):
             yield from self._store_position()
+        yield from self.delayed.keep()
 
     def _put_record(self, record: bytes) -> bytes:
         """Return the command that stores the padded record. The item's flags are the record's length."""

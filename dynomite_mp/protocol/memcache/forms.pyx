@@ -26,6 +26,7 @@ from dynomite_mp.protocol.memcache.items import line_of
 cdef enum:
     RELATIVE_MOST = 2592000         # seconds; a larger expiry is a Unix time
     LONG_AGO = 2592001              # the earliest Unix time
+    EXPIRY_MOST = 2147483647
     LINE_ROOM = 2200
     DIGITS_ROOM = 20
     NAME_AT = 3                     # offset of the command's name, after "mc:"
@@ -74,16 +75,22 @@ cdef int put_about_key(Buf* out, uint16_t command, const char* key, size_t n) no
 
 # ---- expiries
 
-cdef int64_t converted(int64_t seconds, int64_t now_s, bint is_absolute) noexcept nogil:
-    """Return an expiry in its absolute or its relative form. Return 0 if it has that form, or cannot have it."""
+cdef int64_t converted(int64_t seconds, int64_t now_s, bint is_absolute, int64_t ahead_s) noexcept nogil:
+    """Return an expiry in its absolute or its relative form, or 0 if it needs no change.
+
+    A time that is too distant for the relative form is given by memcached's clock, which is `ahead_s` ahead.
+    """
     if is_absolute:
         return now_s + seconds if 0 < seconds <= RELATIVE_MOST else 0
-    if seconds <= RELATIVE_MOST or seconds > now_s + RELATIVE_MOST:
+    if seconds <= RELATIVE_MOST or seconds > EXPIRY_MOST:
         return 0
+    if seconds > now_s + RELATIVE_MOST:
+        return min(seconds + ahead_s, <int64_t>EXPIRY_MOST) if ahead_s else 0
     return seconds - now_s if seconds > now_s else LONG_AGO
 
 
-cdef size_t converted_line(const char* p, const Span* line, int64_t now_s, bint is_absolute, char* room) noexcept nogil:
+cdef size_t converted_line(const char* p, const Span* line, int64_t now_s, bint is_absolute, int64_t ahead_s,
+                           char* room) noexcept nogil:
     """Write the line with converted expiries to `room` and return its length. Return 0 if it needs no change."""
     cdef size_t at = line.off, copied = line.off, end = line.off + line.len - 2
     cdef bint is_meta = p[at] == c"m"
@@ -97,7 +104,7 @@ cdef size_t converted_line(const char* p, const Span* line, int64_t now_s, bint 
             word.off, word.len = word.off + 1, word.len - 1
         elif is_meta or place != wanted + 1:
             continue
-        seconds = converted(number_in(p, &word), now_s, is_absolute)
+        seconds = converted(number_in(p, &word), now_s, is_absolute, ahead_s)
         if seconds and <size_t>(to - room) + (end - copied) + DIGITS_ROOM < LINE_ROOM:
             memcpy(to, p + copied, word.off - copied)
             to = write_digits(to + (word.off - copied), seconds)
@@ -112,11 +119,11 @@ cdef int with_absolute_expiry(const CommandRow* row, const char* p, const Reques
                               Buf* out) noexcept nogil:
     if row.effect != EFFECT_EXPIRE_AT:
         return EXPIRY_AS_IS
-    return with_expiry(row, p, s, now_ms // 1000, True, out)
+    return with_expiry(row, p, s, now_ms // 1000, True, 0, out)
 
 
 cdef int with_expiry(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_s, bint is_absolute,
-                     Buf* out) noexcept nogil:
+                     int64_t ahead_s, Buf* out) noexcept nogil:
     cdef char[LINE_ROOM] room
     cdef size_t size = 0, begin, behind
     cdef int64_t seconds
@@ -126,9 +133,9 @@ cdef int with_expiry(const CommandRow* row, const char* p, const RequestScan* s,
         return EXPIRY_AS_IS
     old = s.args[2]
     if row.split == SPLIT_NONE:
-        size = converted_line(p, &old, now_s, is_absolute, room)
+        size = converted_line(p, &old, now_s, is_absolute, ahead_s, room)
     elif nth_arg(p, s, s.argc - 1, &old):
-        seconds = converted(number_in(p, &old), now_s, is_absolute)
+        seconds = converted(number_in(p, &old), now_s, is_absolute, ahead_s)
         if seconds:
             size = write_digits(room, seconds) - <char*>room
     if size == 0:
@@ -212,14 +219,14 @@ def text_of(bytes request):
 
 
 def absolute_request(bytes asked, int64_t now_ms):
-    return converted_request(asked, now_ms, True)
+    return converted_request(asked, now_ms, True, 0)
 
 
-def relative_request(bytes asked, int64_t now_ms):
-    return converted_request(asked, now_ms, False)
+def relative_request(bytes asked, int64_t now_ms, int64_t ahead_s=0):
+    return converted_request(asked, now_ms, False, ahead_s)
 
 
-cdef bytes converted_request(bytes asked, int64_t now_ms, bint is_absolute):
+cdef bytes converted_request(bytes asked, int64_t now_ms, bint is_absolute, int64_t ahead_s):
     cdef RequestScan scan
     cdef const CommandRow* row
     cdef Buf out
@@ -233,7 +240,7 @@ cdef bytes converted_request(bytes asked, int64_t now_ms, bint is_absolute):
         if is_absolute:
             made = with_absolute_expiry(row, asked, &scan, now_ms, &out)
         elif row.effect == EFFECT_EXPIRE_AT or asked.startswith(WITH_EXPIRY_FLAGS, 4):
-            made = with_expiry(row, asked, &scan, now_ms // 1000, False, &out)
+            made = with_expiry(row, asked, &scan, now_ms // 1000, False, ahead_s, &out)
         else:
             return asked
         if made == EXPIRY_NO_MEMORY:

@@ -1,6 +1,7 @@
 """memcached in two datacenters, where replicas evict separately and no memcached knows the nodes' time."""
 
 import shutil
+import time
 
 import pytest
 
@@ -59,6 +60,28 @@ def test_every_deadline_holds_in_every_memcached(cluster):
 
             wait_everywhere(cluster, b"mg lock t", is_near)
             assert client.call(b"add lock 0 60 1\r\n2") == b"NOT_STORED\r\n"
+
+
+def now_s(cluster):
+    return int(time.time() + cluster.nodes[0].conf["debug_clock_offset_ms"] / 1000)
+
+
+def test_a_deadline_more_than_30_days_ahead_is_given_in_memcacheds_own_time(cluster):
+    seconds = 40 * 86400
+    with Text(cluster.nodes[0].host) as client:
+        assert client.set(b"far", b"1", seconds=now_s(cluster) + seconds) == b"STORED\r\n"
+    wait_everywhere(cluster, b"mg far t", lambda reply: b" t" in reply and abs(int(reply[4:]) - seconds) < 45)
+
+
+def test_a_delayed_flush_at_a_unix_time_reaches_both_datacenters_at_that_time(cluster):
+    with Text(cluster.nodes[0].host) as client:
+        store_everywhere(cluster, client, b"flushed")
+        deadline_s = now_s(cluster) + 3
+        assert client.call(b"flush_all %d" % deadline_s) == b"OK\r\n"
+        wait_for(lambda: client.call(b"mg flushed") == b"EN\r\n", 30, "the flush")
+        assert now_s(cluster) >= deadline_s - 1
+        wait_everywhere(cluster, b"mg flushed", b"EN\r\n".__eq__)
+        assert client.call(b"flush_all") == b"OK\r\n"
 
 
 def test_an_increment_sets_its_deadline_in_a_datacenter_that_has_to_allocate_another_item(cluster):

@@ -53,7 +53,6 @@ def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(c
                     store.call(b"delete " + key)
             assert client.call(flush) == b"OK\r\n"
             wait_held(cluster, {}, keys)
-        # After a delay, memcached goes on flushing new items for a second.
         wait_for(lambda: [client.set(key, b"new") for key in keys] and all(held(one) for one in cluster.nodes), 30)
     assert [figures(node).get("log_full_syncs", 0) for node in cluster.nodes] == full_syncs
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import socket
 import subprocess
+import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Self
+from urllib.parse import unquote_to_bytes
 
 from tests.kit.load.bare_store import die_with_parent, free_port, own_address
 from tests.kit.nodes import CLIENT_PORT, wait_for
@@ -57,6 +60,25 @@ class Text:
             found[key], at = reply[begin : begin + int(size)], begin + int(size) + 2
         assert reply[at:] == b"END\r\n", reply[at:]
         return found
+
+    def listed(self) -> list[bytes]:
+        """Return all keys of a memcached."""
+        keys = []
+        self.sock.sendall(b"lru_crawler metadump hash\r\n")
+        while (line := self.file.readline()) != b"END\r\n":
+            if not line.startswith(b"key="):
+                raise ConnectionError(f"memcached lists no keys: {line!r}")
+            keys.append(unquote_to_bytes(line.split()[0].removeprefix(b"key=")))
+        return keys
+
+    def item(self, key: bytes) -> tuple[tuple[bytes, bytes], int] | None:
+        """Return an item's flags and value, and its deadline in ms or -1. That does not count as a use of it."""
+        named = base64.b64encode(key) + b" b" if set(key) & set(b" \n\0") else key
+        line, _, value = self.call(b"mg %b f t u v" % named).partition(b"\r\n")
+        if line == b"EN":
+            return None
+        flags, left = line.split()[2:4]
+        return (flags, value[:-2]), -1 if left == b"t-1" else int(time.time() + int(left[1:])) * 1000
 
     def close(self) -> None:
         self.file.close()

@@ -3,20 +3,24 @@
 This is the memcached counterpart of dispatcher.py. A datastore executes flush_all at once, but one that is down misses
 it, and writes in flight could arrive after it. If either can happen, flush_all first deletes the keys one by one. Those
 deletions are ordinary writes, which no replica misses. With the replication log, flush_all is an entry in the log of
-every shard.
+every shard, and a flush_all with a delay is an item in the log until then (datastore.memcached.delayed_flush).
 """
 
 import asyncio
 import base64
+import logging
 import re
 import secrets
 import time
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
+from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import FLUSH
 from dynomite_mp.enums import Consistency
@@ -34,11 +38,16 @@ from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 
+log = logging.getLogger("dynomite_mp.io")
+
 OK, END = b"OK\r\n", b"END\r\n"
 KEYS_A_LINE: Final = 7  # of maximum length; a longer line may close the datastore's connection
 ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
 PAGE_S: Final = 600.0  # the first page waits for a datastore to list all its keys
 FLUSHES_KEPT: Final = 1024
+RELATIVE_MOST_S: Final = 30 * 86400  # a larger delay is a Unix time
+EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
+WATCHED_MS, RETRY_S = 2000, 1.0  # the first is longer than a tick
 
 
 class MemcacheDispatcher:
@@ -57,12 +66,16 @@ class MemcacheDispatcher:
         self._replicas = Wait(context)  # reports which nodes lag
         self._flushes: dict[int, asyncio.Future[bytes]] = {}
         self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
+        self._flushed: dict[int, set[str]] = {}  # for each flush, the shards that have carried it out
+        self._due: DelayedFlush | None = None  # the last one for which a task was started, unless that has failed
         self._service: LogService | None = None
         self._log_path = path.log
         broadcasts.handlers |= {
             "flush": self._flush_here,
             "flush_shards": self._flush_shards,
             "flush_far_shards": self._flush_far_shards,
+            "has_older_peers": self._has_older_peers,
+            "watch_delayed_flush": self._watch_delayed_flush,
             "is_logged": self._is_logged,
             "count_clients": lambda: path.clients,
         }
@@ -96,7 +109,8 @@ class MemcacheDispatcher:
         self._ids.mark = _mark()
 
     def tick(self) -> None:
-        for kept in (self._flushes, self._serials):
+        self._watch_delayed_flush()
+        for kept in (self._flushes, self._serials, self._flushed):
             for number in list(kept)[:-FLUSHES_KEPT]:
                 del kept[number]
 
@@ -129,7 +143,7 @@ class MemcacheDispatcher:
             "nodes": self.context.nodes,
         }
         lines = "".join(f"STAT dynomite_{name} {value}\r\n" for name, value in own.items()).encode()
-        hidden = ITEMS_PER_SHARD * self.context.positions
+        hidden = ITEMS_PER_SHARD * self.context.positions + bool(self._delayed_flush())
         reply = re.sub(rb"(?<=STAT curr_items )\d+", lambda found: b"%d" % max(int(found[0]) - hidden, 0), reply)
         return re.sub(rb"(?<=STAT curr_connections )\d+", b"%d" % clients, reply).removesuffix(END) + lines + END
 
@@ -141,7 +155,10 @@ class MemcacheDispatcher:
         if context.is_alone:
             return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if context.conversations.is_logged and not delay_s:
-            return await self._flush_by_log(session)
+            number = secrets.randbits(63)
+            return await self._prepare_flush(session, number) or await self._flush_by_log(session, number)
+        if context.conversations.is_logged and not any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")):
+            return await self._delay_flush(session, delay_s)
         is_by_key = not (delay_s or await self._have_all_writes())
         if is_by_key and (refusal := await self._delete_each(session)):
             return refusal
@@ -157,12 +174,13 @@ class MemcacheDispatcher:
             return OK
         return error_line("not_everywhere")
 
-    async def _flush_by_log(self, session: Session) -> bytes:
-        """Flush every shard at its leader, behind the overwrites that reachable nodes have acknowledged.
+    async def _prepare_flush(self, session: Session | None, number: int) -> bytes:
+        """Wait for the overwrites that reachable nodes have acknowledged, and flush the other datacenters.
 
-        A flush cannot be merged into another log. So where one may follow, the items are deleted one by one.
+        A flush cannot be merged into another log. So where one may follow, the items are deleted one by one. Return an
+        error, or empty bytes on success.
         """
-        context, number = self.context, secrets.randbits(63)
+        context = self.context
         end_s = context.loop.time() + FLUSH_S
         while (
             not all(await context.broadcasts.ask(OWN_DATACENTER, "is_logged", number)) and context.loop.time() < end_s
@@ -174,13 +192,65 @@ class MemcacheDispatcher:
             asked = context.whom_to_tell(session), "flush_far_shards", number, context.config.datacenter, until_s
             while not all(await context.broadcasts.ask(*asked)) and time.time() < until_s:
                 await asyncio.sleep(LOOK_S)
-            if refusal := await self._delete_each(session):
-                return refusal
+            return await self._delete_each(session)
+        return b""
+
+    async def _flush_by_log(self, session: Session | None, number: int) -> bytes:
+        """Flush every shard of this datacenter at its leader."""
+        context = self.context
         while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number)) == [b""]:
             await asyncio.sleep(LOOK_S)
-        if said == [error_line("no_majority")] and session.write_consistency is Consistency.DC_ONE:
+        if said == [error_line("no_majority")] and (session or context.config).write_consistency is Consistency.DC_ONE:
             return await self._delete_each(session) or OK
         return said[0] if said else error_line("call_lost")
+
+    async def _delay_flush(self, session: Session, delay_s: int) -> bytes:
+        context = self.context
+        deadline_ms = delay_s * 1000 + (self._now_ms() if delay_s <= RELATIVE_MOST_S else 0)
+        flush = DelayedFlush(deadline_ms, secrets.randbits(63), context.config.datacenter.encode())
+        if not (reply := await context.send(session, flush.request())).startswith(b"HD"):
+            return reply
+        if deadline_ms < self._now_ms() + WATCHED_MS:
+            await context.broadcasts.ask(OWN_DATACENTER, "watch_delayed_flush")
+        return OK
+
+    def _now_ms(self) -> int:
+        return time.time_ns() // 1_000_000 + self.context.config.debug_clock_offset_ms
+
+    def _has_older_peers(self) -> bool:
+        """Whether this datacenter has a node of 0.3.0. As a leader, that would never carry out a delayed flush."""
+        peers = self._service.node.peers.all.values() if self._service else ()
+        return any(peer.statuses and not (peer.is_current or peer.is_remote) for peer in peers)
+
+    def _delayed_flush(self, *, only_led: bool = False) -> DelayedFlush | None:
+        for replica in self._service.node.replicas.values() if self._service else ():
+            store = replica.copy.datastore
+            if isinstance(store, MemcacheStore) and store.delayed_flush and (not only_led or replica.status().term):
+                return store.delayed_flush
+        return None
+
+    def _watch_delayed_flush(self) -> None:
+        flush = self._delayed_flush(only_led=True)
+        datacenter = self.context.config.datacenter.encode()
+        is_own = flush is not None and flush != self._due and flush.datacenter == datacenter
+        if flush and is_own and flush.deadline_ms < self._now_ms() + WATCHED_MS:
+            self._due = flush
+            self.context.spawn(self._flush_when_due(flush))
+
+    async def _flush_when_due(self, flush: DelayedFlush) -> None:
+        """While the item is there, its leader tries again at a tick. Afterwards, only this task knows of the flush."""
+        await asyncio.sleep(max(flush.deadline_ms - EARLY_MS - self._now_ms(), 0) / 1000)
+        if self._delayed_flush(only_led=True) == flush:
+            if flush.number not in self._flushed and (refusal := await self._prepare_flush(None, flush.number)):
+                log.warning("a delayed flush_all may miss other datacenters: %s", refusal.strip().decode("latin-1"))
+            while await self._flush_by_log(None, flush.number) != OK:
+                self._flushes.pop(flush.number, None)
+                if self._delayed_flush() == flush:
+                    break
+                await asyncio.sleep(RETRY_S)
+            else:
+                return
+        self._due = None
 
     def _is_logged(self, number: int) -> bool | None:
         """Whether the leaders have the overwrites that this node had acknowledged when it first heard of that flush."""
@@ -199,22 +269,25 @@ class MemcacheDispatcher:
         if self._service is None:
             return None
         if number not in self._flushes:
-            node, replies = self._service.node, list[bytes]()
+            node, replies, flushed = self._service.node, list[bytes](), self._flushed.setdefault(number, set())
             led = {name for name, replica in node.replicas.items() if replica.status().term}
             shards = zip(node.shards, node.coordinators, strict=True)
-            coordinators = [one for shard, one in shards if not only_led or shard.name in led]
+            wanted = {shard.name: one for shard, one in shards if not only_led or shard.name in led}
+            coordinators = {name: one for name, one in wanted.items() if name not in flushed}
             if not coordinators:
-                return None
+                return OK if wanted else None
             done = self._flushes[number] = self.context.loop.create_future()
 
-            def note(reply: bytes) -> None:
+            def note(name: str, reply: bytes) -> None:
                 replies.append(reply)
+                if reply == OK:
+                    flushed.add(name)
                 if len(replies) == len(coordinators):
                     done.set_result(next((one for one in replies if one != OK), OK))
 
             node.read_clock()
-            for coordinator in coordinators:
-                coordinator.submit(note, FLUSH, -1, is_write=True, level=AT_MAJORITY, protocol=0)
+            for name, coordinator in coordinators.items():
+                coordinator.submit(partial(note, name), FLUSH, -1, is_write=True, level=AT_MAJORITY, protocol=0)
             self._log_path.wake()
         return self._flushes[number].result() if self._flushes[number].done() else b""
 
@@ -232,8 +305,8 @@ class MemcacheDispatcher:
             await asyncio.sleep(LOOK_S)
         return False
 
-    async def _delete_each(self, session: Session) -> bytes:
-        """Delete all keys one by one. Return an error, or empty bytes on success."""
+    async def _delete_each(self, session: Session | None) -> bytes:
+        """Delete all keys one by one, and a delayed flush last. Return an error, or empty bytes on success."""
         cursor = b""
         while cursor != b"0":
             told: asyncio.Future[bytes] = self.context.loop.create_future()
@@ -242,7 +315,9 @@ class MemcacheDispatcher:
                 return page
             after, keys = elements_of(page)
             cursor = text_of(after)
-            deletions = (self.context.ask(session, b"mc:delete", text_of(key)) for key in elements_of(keys))
+            names = [key for key in map(text_of, elements_of(keys)) if key != KEY]
+            names += [KEY] * (cursor == b"0" and self.context.conversations.is_logged)
+            deletions = (self.context.send(session, request(b"mc:delete", key)) for key in names)
             if refusal := next(filter(is_error, await asyncio.gather(*deletions)), b""):
                 return refusal
         return b""
