@@ -28,6 +28,7 @@ from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.metrics import health
 from tests.kit.c_node import CNode
+from tests.kit.load.memcache_client import Text
 from tests.kit.load.replies import uncounted
 from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 from tests.models import continuum_model, token_model
@@ -53,6 +54,7 @@ QUEUES = (
     "in_queue", "out_queue", "log_outbox_writes",
 )  # fmt: skip
 TTL_TOLERANCE_MS = 1500
+MEMCACHED_TOLERANCE_MS = 4000  # a deadline is rounded to seconds when it is stored, copied and read
 READ_WHOLE: dict[bytes, tuple[bytes, ...]] = {
     b"string": (b"GET",),
     b"list": (b"LRANGE", b"0", b"-1"),
@@ -215,6 +217,7 @@ class Cluster:
         have expired while the datastores were read, one after the other."""
         held = {node.host: contents(node, only_prefix, database) for node in self.nodes}
         problems, read_ms = [], time.time() * 1000
+        tolerance_ms = MEMCACHED_TOLERANCE_MS if is_memcached(self.nodes[0]) else TTL_TOLERANCE_MS
         due = {key for one in held.values() for key, (_, at_ms) in one.items() if at_ms == -2 or 0 < at_ms < read_ms}
         for key in sorted({key for content in held.values() for key in content} - due):
             owners = {node.host for node in self.owners(key, database=database)}
@@ -223,7 +226,7 @@ class Cluster:
                 problems.append(f"{key!r} is on {sorted(holders)}, its owners are {sorted(owners)}")
                 continue
             first, *others = (held[host][key] for host in sorted(holders))
-            if not all(same_value(first, other) for other in others):
+            if not all(same_value(first, other, tolerance_ms) for other in others):
                 values = {host: short(held[host][key]) for host in sorted(holders)}
                 problems.append(f"{key!r} differs: {values}")
         return problems
@@ -297,8 +300,16 @@ def is_user_key(key: bytes) -> bool:
     return not key.startswith(RESERVED) or key.startswith(DATABASE_PREFIX)
 
 
+def is_memcached(node: Node) -> bool:
+    return node.conf.get("data_store") == "memcache"
+
+
 def contents(node: Node, only_prefix: bytes = b"", database: int = 0) -> dict[bytes, tuple[Any, int]]:
     """Every key of a node's own datastore: its value in a form that compares, and when it expires (-1: never)."""
+    if is_memcached(node):
+        with Text(node.runtime_dir / "datastore.sock") as cache:
+            listed = (key for key in cache.listed() if key.startswith(only_prefix) and is_user_key(key))
+            return {key: item for key in listed if (item := cache.item(key))}
     with node.store() as store:
         raw(store, b"SELECT", b"%d" % database)
         keys = [key for key in raw(store, b"KEYS", b"*") if key.startswith(only_prefix) and is_user_key(key)]
@@ -339,12 +350,12 @@ def canonical(kind: bytes, value: Any, was_hyperloglog: bool = False) -> Any:
     return repr(value) if isinstance(value, list) else value
 
 
-def same_value(left: tuple[Any, int], right: tuple[Any, int]) -> bool:
+def same_value(left: tuple[Any, int], right: tuple[Any, int], tolerance_ms: int = TTL_TOLERANCE_MS) -> bool:
     if left[0] != right[0]:
         return False
     if min(left[1], right[1]) < 0:
         return left[1] == right[1]
-    return abs(left[1] - right[1]) <= TTL_TOLERANCE_MS
+    return abs(left[1] - right[1]) <= tolerance_ms
 
 
 def short(value: object) -> str:

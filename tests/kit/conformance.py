@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.datastore import managed
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, InterruptedRecord, Job, StoreOptions
@@ -108,9 +107,7 @@ class MemcachedProtocol:
 
     def exchange(self, exchange: Exchange) -> list[bytes]:
         if type(exchange) is KeyPage:
-            self.client.sock.sendall(b"lru_crawler metadump hash\r\n")
-            lines = iter(self.client.file.readline, b"END\r\n")
-            return [b"0", *(unquote_to_bytes(line.split()[0].removeprefix(b"key=")) for line in lines)]
+            return [b"0", *self.client.listed()]
         self.client.sock.sendall(exchange.payload)
         return [self.client.reply() for _ in range(exchange.replies)]
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import random
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Self
 
@@ -89,12 +89,13 @@ class Driver:
         clients_per_node: int = 2,
         rest_s: float = 0.005,
         unknown_texts: Sequence[str] = (UNKNOWN_TEXT,),
+        client: Callable[..., Any] = Client,
     ) -> None:
         self.workloads = workloads
         self._level = level or "DC_QUORUM"
         self._rest_s = rest_s
         everywhere = [*addresses] * clients_per_node
-        self._clients = [Client(number, address, level, unknown_texts) for number, address in enumerate(everywhere)]
+        self._clients = [client(number, address, level, unknown_texts) for number, address in enumerate(everywhere)]
         self._lock = threading.Lock()
         self._stop = threading.Event()
         self._pool = ThreadPoolExecutor(len(self._clients))

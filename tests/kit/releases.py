@@ -6,7 +6,7 @@
     python -m tests.kit.releases              builds all of RELEASES, and prints their programs
 
 A build takes over a minute, so it is kept outside the tree, in DYNOMITE_MP_RELEASES or in the user's cache directory.
-It is not optimised, and it runs with this tree's Python and dependencies. So do not measure its speed.
+It runs with this tree's Python and dependencies. Measure its speed only with `is_optimised`, a slower second build.
 """
 
 import contextlib
@@ -43,19 +43,19 @@ def cache() -> Path:
 
 
 @functools.cache
-def program(commit: str) -> str:
+def program(commit: str, is_optimised: bool = False) -> str:
     """Return the path of the commit's `dynomite-mp`. Of several callers, one builds it and the others wait."""
     found = subprocess.run(["git", "rev-parse", "--verify", f"{commit}^{{commit}}"], cwd=REPO, capture_output=True)
     if found.returncode:
         raise RuntimeError(f"{REPO} has no commit {commit}. In a shallow clone, run `git fetch --unshallow`.")
     name = found.stdout.decode().strip()
-    tree = cache() / f"{name}-{sys.implementation.cache_tag}"
+    tree = cache() / f"{name}-{sys.implementation.cache_tag}{'-optimised' * is_optimised}"
     launcher = tree / "bin" / hashlib.sha256(sys.executable.encode()).hexdigest()[:12] / "dynomite-mp"
     cache().mkdir(parents=True, exist_ok=True)
     with open(f"{tree}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (tree / "built").exists():
-            _build(name, tree)
+            _build(name, tree, is_optimised)
         if not launcher.exists():
             launcher.parent.mkdir(parents=True, exist_ok=True)
             launcher.write_text(LAUNCHER.format(tree=shlex.quote(str(tree)), python=shlex.quote(sys.executable)))
@@ -63,13 +63,14 @@ def program(commit: str) -> str:
     return str(launcher)
 
 
-def _build(commit: str, tree: Path) -> None:
+def _build(commit: str, tree: Path, is_optimised: bool) -> None:
     shutil.rmtree(tree, ignore_errors=True)
     tree.mkdir()
     archive = subprocess.run(["git", "archive", commit], cwd=REPO, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-x"], cwd=tree, input=archive, check=True)
     setup = tree / "setup.py"
-    setup.write_text(setup.read_text().replace('"-O2"', '"-O0"').replace('"O1"', '"O0"'))
+    if not is_optimised:
+        setup.write_text(setup.read_text().replace('"-O2"', '"-O0"').replace('"O1"', '"O0"'))
     for words in (("setup.py", "--quiet", "build_ext", "--inplace"), ("-m", "compileall", "-q", "dynomite_mp")):
         subprocess.run([sys.executable, *words], cwd=tree, env={**os.environ, "PYTHONPATH": ""}, check=True)
     shutil.rmtree(tree / "build")
@@ -84,9 +85,9 @@ def is_ready(node: Node) -> bool:
         return False
 
 
-def install(node: Node, commit: str) -> None:
+def install(node: Node, commit: str, is_optimised: bool = False) -> None:
     """Its shared memory has another layout, so the node is asked through its admin port and its own `status`."""
-    path = program(commit)
+    path = program(commit, is_optimised)
     if commit == LAST_WITH_FANOUT:
         node.conf.pop("debug_dc_delay_ms", None)
     node.program = ("-c", f"import os, sys; os.execv({path!r}, [{path!r}, *sys.argv[1:]])")
@@ -103,7 +104,12 @@ def install_current(node: Node) -> None:
 
 @contextlib.contextmanager
 def earlier_cluster(
-    commit: str, layout: Layout, *, prepare: Callable[[list[Node]], None] | None = None, **conf: Any
+    commit: str,
+    layout: Layout,
+    *,
+    prepare: Callable[[list[Node]], None] | None = None,
+    is_optimised: bool = False,
+    **conf: Any,
 ) -> Iterator[Cluster]:
     """Start a cluster of an earlier release, as running_cluster does for this tree, and wait for its leaders."""
     sizes = {name: {rack: len(kinds) for rack, kinds in racks.items()} for name, racks in layout.items()}
@@ -115,7 +121,7 @@ def earlier_cluster(
             if prepare is not None:
                 prepare(made)
             for node in made:
-                install(node, commit)
+                install(node, commit, is_optimised)
                 node.start(wait=False)
             for node in made:
                 node.wait_ready(120)

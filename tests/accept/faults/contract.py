@@ -16,8 +16,11 @@ import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 
+from dynomite_mp.datastore.engines import ENGINES
 from tests.kit.cluster import LAYOUTS, LEVELS
 from tests.kit.faults import FAULTS, RECOVERY_FAULTS, Cuts, HintDisks, Stage, running_stage
+from tests.kit.load import memcache_history
+from tests.kit.load.disk_store import giving_datastore
 from tests.kit.nodes import Node
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
@@ -62,7 +65,8 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     add("--level", type=str.upper, choices=LEVELS, default="DC_QUORUM")
     add("--faults", type=some_of(FAULTS), default=DEFAULT_FAULTS, help=f"by comma, of: {', '.join(FAULTS)}")
     add("--recovery", action="store_true", help="also disks, datastores and clocks fail, on links of 100 Mbit/s")
-    add("--workloads", type=some_of(KINDS), default=list(KINDS), help=f"by comma, of: {', '.join(KINDS)}")
+    add("--workloads", type=some_of(KINDS), help=f"by comma, of: {', '.join(KINDS)}")
+    add("--datastore", choices=("valkey", "memcached", *ENGINES), default="valkey")
     add("--seed", type=int, default=1)
     add("--set", type=setting, action="append", default=[], metavar="NAME=VALUE", help="a setting for every node")
     add("--clients", type=int, default=2, help="at each node")
@@ -73,7 +77,11 @@ def parsed(argv: Sequence[str]) -> argparse.Namespace:
     add("--unknown", action="append", default=[], metavar="TEXT", help="errors with this text are not refusals")
     add("--release", metavar="COMMIT", help="check this earlier release instead")
     add("--history", type=argparse.FileType("w"), metavar="FILE", help="write all operations there, one on each line")
-    return parser.parse_args(list(argv))
+    options = parser.parse_args(list(argv))
+    if options.datastore != "valkey" and (options.recovery or options.release):
+        parser.error("--recovery and --release take no --datastore")
+    options.workloads = options.workloads or (memcache_history.WORKLOADS if options.datastore == "memcached" else KINDS)
+    return options
 
 
 @contextlib.contextmanager
@@ -91,7 +99,10 @@ def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
                 yield stage
         return
     if not options.release:
-        with running_stage(layout, hint_disks="fill-disks" in options.faults, **conf) as stage:
+        with (
+            giving_datastore(options.datastore) as giving,
+            running_stage(layout, hint_disks="fill-disks" in options.faults, prepare=giving, **conf) as stage,
+        ):
             yield stage
         return
     with earlier_cluster(options.release, layout, **conf) as cluster, contextlib.ExitStack() as stack:
@@ -112,7 +123,7 @@ def main(argv: Sequence[str]) -> int:
         if not faults:
             return SKIPPED
         plan = Plan(
-            options.seconds, options.level, faults, options.workloads, options.seed, options.clients,
+            options.seconds, options.level, faults, [*options.workloads], options.seed, options.clients,
             rest_s=options.rest_ms / 1000, longest_fault_s=options.longest, patience_s=options.patience,
             unknown_texts=[UNKNOWN_TEXT, *options.unknown],
         )  # fmt: skip

@@ -11,6 +11,7 @@ import argparse
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from dynomite_mp.datastore.engines import ENGINES
 from tests.accept.faults import chaos, contract, full_load
 from tests.kit.one_node import SKIPPED, Findings
 
@@ -33,6 +34,7 @@ ROWS = {
     "queues": Row(contract.main, f"{THREE} --level DC_ONE --faults kill-node --workloads queues,locks,counters"),
     "transactions": Row(contract.main, "--seconds 120 --faults kill-node --workloads transactions"),
     "pauses": Row(contract.main, "--seconds 120 --faults pause-node --longest 0.5"),
+    **{f"{kind}-history": Row(contract.main, f"{THREE} --datastore {kind}") for kind in ("memcached", *ENGINES)},
     "kills-at-full-load": Row(full_load.main, "--layout 1x3 --only kill-node,kill-io-lead,lose-datastore"),
     "datacenters": Row(full_load.main, "--layout 2x2 --only cut-datacenter,kill-node"),
     "memcached": Row(chaos.main, "--layout 1x3 --minutes 5 --memcached"),

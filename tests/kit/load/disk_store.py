@@ -94,6 +94,21 @@ class Engines:
         self._stack.close()
 
 
+@contextlib.contextmanager
+def giving_datastore(kind: str) -> Iterator[Callable[[list[Node]], None]]:
+    """Yield the `prepare` of a cluster whose managed datastores are valkey, memcached or a disk engine."""
+    with contextlib.closing(Engines()) as engines:
+
+        def prepare(nodes: list[Node]) -> None:
+            for node in nodes:
+                if kind == "memcached":
+                    node.conf["data_store"] = "memcache"
+                elif kind != "valkey":
+                    engines.give(node, [kind])
+
+        yield prepare
+
+
 class DiskStore:
     """The store without a node. `boot`: what it is told of the machine's."""
 

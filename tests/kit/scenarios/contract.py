@@ -12,10 +12,11 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tests.kit.cluster import Cluster, is_normal, rack_of, targets
-from tests.kit.driver import Driver
+from tests.kit.cluster import Cluster, is_memcached, is_normal, rack_of, set_level, targets
+from tests.kit.driver import Client, Driver
 from tests.kit.faults import FAULTS, PARTITIONS, Stage
 from tests.kit.history import check
+from tests.kit.load.memcache_history import EXPIRY_TOLERANCE_S, MemcacheClient
 from tests.kit.nodes import Node, wait_for
 from tests.kit.operations import UNKNOWN_TEXT, Conditions, Operation, Outcome, Period, Violation, shown
 from tests.kit.workloads import KINDS, LONGEST_TTL_S, Workloads
@@ -95,11 +96,16 @@ class Report:
 
 
 def run(stage: Stage, plan: Plan, say: Callable[[str], None] = print) -> Report:
-    """The nodes need SETTINGS."""
+    """The nodes need SETTINGS. With memcached, the plan may have only the workloads of memcache_history."""
     workloads = Workloads(plan.seed, plan.workloads, prefix=f"{plan.level}:{plan.seed}:")
     report = Report(workloads.history)
+    is_cache = is_memcached(stage.cluster.nodes[0])
+    if is_cache:  # a node that restarts takes its level from its file
+        set_level(stage.cluster.nodes, plan.level)
+        for node in stage.cluster.nodes:
+            node.conf |= {"read_consistency": plan.level, "write_consistency": plan.level}
     driver = Driver(
-        workloads, targets(stage.cluster.nodes), plan.level,
+        workloads, targets(stage.cluster.nodes), plan.level, client=MemcacheClient if is_cache else Client,
         clients_per_node=plan.clients_per_node, rest_s=plan.rest_s, unknown_texts=plan.unknown_texts,
     )  # fmt: skip
     with driver:
@@ -108,7 +114,7 @@ def run(stage: Stage, plan: Plan, say: Callable[[str], None] = print) -> Report:
     report.differences = _differences(stage.cluster, plan.patience_s)
     report.equal_after_s = driver.now_s() - stopped_s
     has_jumped = any(fault.name == "clock-jump" for fault in report.faults)
-    tolerance_s = TOLERANCE_S + 2 * has_jumped * stage.clock_jump_ms / 1000
+    tolerance_s = TOLERANCE_S + 2 * has_jumped * stage.clock_jump_ms / 1000 + is_cache * EXPIRY_TOLERANCE_S
     if {"expiring", "locks"} & set(plan.workloads):  # a key that survives all deadlines has lost its expiry
         time.sleep(max(0.0, stopped_s + LONGEST_TTL_S + tolerance_s - driver.now_s()))
     settled_s = driver.now_s()

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from dynomite_mp.datastore.engines import ENGINES
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.cluster import LAYOUTS, Cluster, figures, many, target
@@ -22,6 +23,7 @@ from tests.kit.faults import FAULTS, Stage, running_stage
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.command_mix import CommandMix, Step
 from tests.kit.load.command_rows import ALL_GROUPS, Row
+from tests.kit.load.disk_store import giving_datastore, workbench
 from tests.kit.load.dual_run import RawDriver
 from tests.kit.load.replies import Frame, Rule, same
 from tests.kit.load.wide_rows import LIBRARY, WIDE_ROWS, WRITING_SCRIPTS
@@ -47,7 +49,7 @@ NOT_IN_SCRIPTS = ("script", "eval", "fcall", "function", "bl", "br", "bz", "xrea
 class Pipelines:
     """An endless source of pipelines. `known` has the commands of the server."""
 
-    def __init__(self, seed: int, known: set[bytes]) -> None:
+    def __init__(self, seed: int, known: set[bytes], *, is_on_disk: bool = False) -> None:
         rows = [row for row in (*WIDE_ROWS, *NEWER_ROWS) if row.group != "tools" and row.name.lower().encode() in known]
         rows += [Row("any", "KEYS", "*", Rule.UNORDERED, 1, True), Row("any", "PUBLISH", "field value", fixed=True)]
         self._mix = mix = CommandMix(seed, b"", ALL_GROUPS, more=rows)
@@ -57,7 +59,8 @@ class Pipelines:
             "writing": lambda: rng.choice(WRITING_SCRIPTS),
             "sha": lambda: name_of(rng.choice(WRITING_SCRIPTS)),
         }
-        self._steps = filter(is_comparable, mix)
+        # A disk store has no object in memory whose references it could count.
+        self._steps = (one for one in mix if is_comparable(one) and not (is_on_disk and b"REFCOUNT" in one.args))
         self._queued = (one for one in self._steps if one.args[0].lower() not in (*NOT_QUEUED, b"publish"))
 
     def next(self, size: int, *, has_watches: bool = True) -> list[list[Step]]:
@@ -165,7 +168,8 @@ class Run:
         self.problems: list[str] = []
         self.commands = 0
         with Resp(bare.host, bare.port) as theirs, self._cluster.nodes[0].connect(30) as ours:
-            self._pipelines = Pipelines(seed, {name.lower() for name in theirs.call("COMMAND", "LIST")})
+            known = {name.lower() for name in theirs.call("COMMAND", "LIST")}
+            self._pipelines = Pipelines(seed, known, is_on_disk="datastore_engine" in self._cluster.nodes[0].conf)
             for client in (ours, theirs):
                 assert client.call("FUNCTION", "LOAD", LIBRARY) == b"dual"
                 many(client, [(b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS])
@@ -254,7 +258,7 @@ def knows(binary: str, command: bytes) -> bool:
 
 @contextlib.contextmanager
 def stage_of(binary: str) -> Iterator[Stage]:
-    """Run three racks whose datastores are this program."""
+    """Run three racks whose datastores are this program, or this disk engine."""
     with contextlib.ExitStack() as stack:
 
         def prepare(nodes: list[Node]) -> None:
@@ -263,14 +267,19 @@ def stage_of(binary: str) -> Iterator[Stage]:
                 node.conf["servers"] = [f"{node.host}:{STORE_PORT}:1"]
                 node.store = functools.partial(Resp, node.host, STORE_PORT)  # type: ignore[method-assign]
 
-        with running_stage(LAYOUTS["1x3"], prepare=prepare, replication="log", **PATIENT) as stage:
+        giving = stack.enter_context(giving_datastore(binary)) if binary in ENGINES else prepare
+        with running_stage(LAYOUTS["1x3"], prepare=giving, replication="log", **PATIENT) as stage:
             stage.cluster.wait_leading()
             yield stage
 
 
 def run(binary: str, count: int, seed: int) -> tuple[int, list[str]]:
-    """Run the four phases with about `count` commands. Return how many were sent, and what differed."""
-    with BareStore(binary=binary, options=QUICK_TIMERS) as bare, stage_of(binary) as stage:
+    """Run the four phases with about `count` commands. Return how many were sent, and what differed.
+
+    A disk engine is compared with the program that is its helper server.
+    """
+    program = workbench() if binary in ENGINES else binary
+    with BareStore(binary=program, options=QUICK_TIMERS) as bare, stage_of(binary) as stage:
         own = Run(stage, bare, seed)
         leader = stage.cluster.leader_of(b"k")
         for node in (leader, stage.others(leader)[0]):

@@ -5,7 +5,6 @@ engine has been given a chosen number of the checkpoint's rows.
 """
 
 import contextlib
-import signal
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -53,9 +52,10 @@ def write_round(store: DiskStore, number: int) -> None:
 def end_in_checkpoint(store: DiskStore, number: int, rows: int) -> None:
     """Store one round whole, and a part of the next one."""
     trigger = store.directory.with_name("trigger")
-    store.end(signal.SIGKILL)
-    store.preamble = DYING.format(engine=store.options.engine, trigger=str(trigger), keys=len(KEYS))
-    write_round(store.start(), 2 * number)
+    if not store.preamble:
+        store.preamble = DYING.format(engine=store.options.engine, trigger=str(trigger), keys=len(KEYS))
+        store.crash()
+    write_round(store, 2 * number)
     store.checkpoint()
     trigger.write_text(str(rows))
     write_round(store, 2 * number + 1)

@@ -74,6 +74,15 @@ def leader_of(cluster: Cluster, key: bytes) -> Node:
     return leader
 
 
+def difference(commands: Sequence[tuple[bytes, bytes]], ours: list[bytes], theirs: list[bytes]) -> list[str]:
+    """Describe the first reply to a pipeline that differs, if there is one."""
+    if ours == theirs:
+        return []
+    place = next(at for at in itertools.count() if ours[at:][:1] != theirs[at:][:1])
+    asked = "\n".join(f"    {text[:200]!r}" for _, text in commands)
+    return [f"reply {place}: {ours[place:][:1]!r:.300}, not {theirs[place:][:1]!r:.300}, of\n{asked}"]
+
+
 def run(cluster: Cluster, count: int, seed: int) -> list[str]:
     """What differs."""
     mix, rng = MemcacheMix(seed, is_one_store=len(cluster.nodes) == 1), random.Random(seed)
@@ -83,11 +92,8 @@ def run(cluster: Cluster, count: int, seed: int) -> list[str]:
         while count > 0:
             commands = [mix.next() for _ in range(rng.choice((1, 3, 20)))]
             count -= len(commands)
-            ours, theirs = (side.ask(commands) for side in sides)
-            if ours != theirs:
-                place = next(at for at in itertools.count() if ours[at:][:1] != theirs[at:][:1])
-                asked = "\n".join(f"    {text[:200]!r}" for _, text in commands)
-                return [f"reply {place}: {ours[place:][:1]!r:.300}, not {theirs[place:][:1]!r:.300}, of\n{asked}"]
+            if problems := difference(commands, *(side.ask(commands) for side in sides)):
+                return problems
         wanted = oracle.get(KEYS)
 
     def unequal() -> list[str]:
