@@ -44,7 +44,7 @@ Page = tuple[bool, Sequence[Write]]
 Request = tuple[int, int, int, int, Any, int, int]
 """Number, kind, level, the client's protocol version, payload, the highest sequence number that
 its sender knew to be committed, and for BLIND and REMOTE its timestamp. In place of the protocol version, REMOTE has
-the number of the entry that was sent before it, or 0."""
+the number of the entry that was sent before it, or 0, and BLIND has the uncertainty of its timestamp."""
 
 Asked = tuple[str, int, Request]
 """The node that has sent a request, its origin, and the request."""

@@ -32,7 +32,14 @@ from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
-from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, Overwrites, StoredReplies
+from dynomite_mp.replication.log.history import (
+    BLIND_REPLY,
+    REPLY_BYTES_KEPT,
+    Acknowledgement,
+    Merge,
+    Overwrites,
+    StoredReplies,
+)
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, unlogged_commands
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.surroundings import Surroundings
@@ -246,10 +253,10 @@ class Batches:
 
     def _has_read_log(self, origin: int, request: Request) -> bool:
         """Read a few more of the entries that a late write must be compared with. Return whether none is left."""
-        _, kind, _, _, payload, since, timestamp = request
+        _, kind, _, _, payload, since, _ = request
         if kind in (MERGE, VALUES):
             return self._merge_of(request).read_some()
-        if kind != BLIND or self._is_recent(since, timestamp):
+        if kind != BLIND or self._is_recent(_acknowledgement(origin, request)):
             return True
         missed = self._missed.get(origin)
         if missed is None or not missed.covers(since, _keys_of(payload)):
@@ -258,8 +265,8 @@ class Batches:
             missed = self._missed[origin] = MissedWrites(self._copy, oldest, keys, self._began_us)
         return missed.read_some()
 
-    def _is_recent(self, since: int, timestamp: int) -> bool:
-        return self._overwrites.covers(since, timestamp) and self._later.covers(since, timestamp)
+    def _is_recent(self, acknowledged: Acknowledgement) -> bool:
+        return self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
     def _postpone(self, origin: int) -> None:
         """Move that origin's requests behind all others."""
@@ -287,38 +294,38 @@ class Batches:
         batch.add(work, origin, number, batch.started_us, None, AT_ONE if level == AT_ANY else AT_QUORUM)
         batch.has_commands |= not work.is_overwrite
         if keys := work.keys if work.is_overwrite else work.overwritten:
-            self._overwrites.note_keys(keys, batch.started_us, origin)
+            self._overwrites.note_keys(keys, batch.started_us, origin, False)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
         number, _, _, _, writes, since, timestamp = request
-        work = self._executor.prepare_writes(writes)
-        losing = self._overwrites.newer_among(work.keys, origin, since, timestamp)
-        missed = None if self._is_recent(since, timestamp) else self._missed[origin]
+        work, acknowledged = self._executor.prepare_writes(writes), _acknowledgement(origin, request)
+        losing = self._overwrites.newer_among(work.keys, acknowledged)
+        missed = None if self._is_recent(acknowledged) else self._missed[origin]
         if missed is not None:
-            losing |= missed.newer_among(work.keys, origin, since, timestamp)
+            losing |= missed.newer_among(work.keys, acknowledged)
         if missed is not None and since + 1 < self._copy.log.first:  # the log had no room for all that it has missed
             changes = self._copy.log.changes.get([*work.keys, ALL_KEYS]).items()
-            losing |= {key for key, one in changes if one.seq > since and one.timestamp > timestamp}
+            losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
             losing = set(work.keys) if ALL_KEYS in losing else losing
             if since < self._copy.log.known_after and timestamp < missed.known_us:  # nothing records the later writes
                 self._around.host.count("log_incomplete_merges")
                 log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", work.keys)
                 losing = set(work.keys)
-        later = self._later.meeting([key for key in work.keys if key not in losing], since, timestamp, missed)
+        later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if losing or later:
             writes = [write for write in writes if write[2][0] not in losing]
-            writes = self._later.on_top(writes, origin, timestamp, later) if later else writes
+            writes = self._later.on_top(writes, acknowledged, later) if later else writes
             work = self._executor.prepare_writes(writes)
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
-        batch.add(work, origin, number, timestamp, b"", AT_ONE)
-        self._overwrites.note_keys(work.keys, timestamp, origin)
+        batch.add(work, origin, number, timestamp, BLIND_REPLY, AT_ONE)
+        self._overwrites.note_keys(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
         sets_deadline = self._around.host.commands.sets_deadline
         for command, asked_us in unlogged_commands(later, origin):
             if sets_deadline(command) and (again := self._executor.prepare(command, 2, asked_us // 1000)).keys:
                 own = [write for write in writes if write[2][0] == again.keys[0]]
                 # A change of the deadline that is in the log has found the key, so it is the later one.
                 if own and not any(sets_deadline(write[3]) for write in own) and batch.admits(again):
-                    batch.add(again, origin, number, asked_us, b"", AT_ONE)
+                    batch.add(again, origin, number, asked_us, BLIND_REPLY, AT_ONE)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, kind, _, _, (source, *payload), _, _ = request
@@ -414,6 +421,11 @@ class Batches:
                 batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
             elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
                 batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
+
+
+def _acknowledgement(origin: int, blind: Request) -> Acknowledgement:
+    _, _, _, uncertainty_us, _, since, timestamp = blind
+    return Acknowledgement(origin, since, timestamp - uncertainty_us, timestamp)
 
 
 def _keys_of(writes: Iterable[Write]) -> Iterator[bytes]:

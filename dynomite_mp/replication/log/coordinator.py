@@ -1,7 +1,7 @@
 """The side of a shard that every node has: it takes its clients' requests to the leader, whichever replica that is.
 
     request --> waits for a leader --> Stream --> reply, or the same request to the next leader
-    blind overwrite at DC_ONE --> outbox on disk --> OK at once; it follows in the same stream
+    blind overwrite at DC_ONE --> outbox on disk --> the same Stream --> OK, without waiting for the leader
 
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
@@ -79,7 +79,7 @@ class Coordinator:
         self._earlier = self._recover()  # streams of earlier processes go first
         self._commands = around.host.commands
         self._run: Pending | None = None  # the blind overwrites of this turn
-        self._delayed: list[Pending] = []  # those of earlier turns that were not sent
+        self._logged: list[Pending] = []  # those that are in the outbox, and whose clients get OK when they are sent
         self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
         self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
         self._blind_bytes = self._blind_writes = 0
@@ -243,6 +243,15 @@ class Coordinator:
         offset_us = self._around.peers.offset_us(self.leader)
         return 0 if offset_us is None else self._host.monotonic_us() + offset_us
 
+    def _uncertainty_us(self, timestamp: int) -> int:
+        """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
+        past, so a replica that is in sync knows exactly which writes had ended."""
+        if self.leader == self._around.me:
+            return 0
+        lowest_us = self._host.monotonic_us() + self._around.peers.lowest_offset_us(self.leader)
+        bounds = lowest_us, self._around.applied_us.get(self.shard.name, 0)
+        return timestamp - max((one for one in bounds if 0 < one <= timestamp), default=timestamp)
+
     def _answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
         """From the outbox. A later write of the key that was answered would have confirmed the overwrite first."""
         newest = self._outboxes.tokens.get(token)
@@ -261,15 +270,11 @@ class Coordinator:
             for pending in self.forwarding.fail_back():
                 stream.take(pending)
                 stream.is_due = True
-        if not (fresh or stream.unsent or stream.is_due or self._earlier or self._delayed):
+        if not (fresh or stream.unsent or stream.is_due or self._earlier):
             return
         self._run = self._shape = None
         if fresh:
             self._log_outbox(fresh[0])
-        self._delayed += fresh
-        if self._outboxes.is_delaying and not (stream.unsent or stream.is_due or self._earlier):
-            return
-        fresh, self._delayed = self._delayed, []
         while self._earlier and not self._earlier[0]:
             del self._earlier[0]
         if self._earlier:
@@ -324,12 +329,18 @@ class Coordinator:
         assert self._outbox is not None
         if self.leader:  # no earlier than the last of them has come
             run.timestamp = max(run.timestamp, self._leader_time_us())
+            run.protocol = self._uncertainty_us(run.timestamp)
         try:
             self._outbox.append([pack((self._stream.origin, [run.request()]))])
         except OSError as failure:  # they are answered when the leader has them
             log.error("shard %s: the outbox cannot be written: %s", self.shard.name, failure.strerror)
             return
-        self._reply_all(run, self._commands.ok)
+        self._logged.append(run)
+
+    def acknowledge(self) -> None:
+        """To be called when the turn's frames are sent, so that an overwrite leaves before its client's next write."""
+        while self._logged:
+            self._reply_all(self._logged.pop(0), self._commands.ok)
 
     def _reply_all(self, pending: Pending, reply: bytes) -> None:
         if pending.then is not None:

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, entry_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, Outline, Remains, Replies
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
@@ -64,6 +64,7 @@ class Follower:
         self._round = self._commit = self._keep_from = 0
         self._acked = 0, 0, 0
         self._expiry_doubts = -1  # those that the Copier is resolving
+        around.applied_us[shard.name] = 0
         self.tick()
 
     def _send(self, message: Follow | Ack) -> None:
@@ -297,8 +298,13 @@ class Follower:
             size_bytes += len(packed[-1])
         entries = [entry_of(one) for one in packed]
         yield from copy.apply(entries, packed, self._copier.goal is Goal.SYNC and self._copier.is_scanning)
+        applied_us = self._around.applied_us[self._shard.name]
         for entry in entries:
             self._around.host.on_written(entry.keys)
+            for _, _, timestamp, _, _, source in entry.operations:
+                if timestamp > applied_us and source <= AT_ONE:
+                    applied_us = timestamp
+        self._around.applied_us[self._shard.name] = applied_us
 
     def _note_commit(self) -> None:
         copy = self._copy

@@ -19,7 +19,6 @@ cdef class Gathered:
 @cython.final
 cdef class Gathering:
     cdef list coordinators
-    cdef object outboxes
     cdef list overwrites            # handed over at the end of the turn
     cdef list waiting               # handed over when the batch is complete
     cdef size_t waiting_bytes
@@ -28,17 +27,14 @@ cdef class Gathering:
     cdef size_t expected_clients    # the highest sum of the two since the last batch
     cdef size_t last_client
     cdef bint is_last_overwrite     # the last request of this turn is in `overwrites`
-    cdef bint is_delaying           # the outboxes have writes that were not sent
     cdef uint64_t handed_ns
     cdef uint64_t answered_ns
     cdef uint64_t timed_ns          # when the last batch that has a reply was handed over
     cdef uint64_t batch_ns          # how long its first reply took
-    cdef uint64_t crowded_ns        # when the node last had many active clients
-    cdef uint64_t outbox_sent_ns
 
     cpdef int add(self, Gathered request, size_t client, bint is_alone) except -1
     cpdef void note_reply(self, Gathered request, uint64_t now_ns) noexcept
-    cpdef bint hand_over(self, uint64_t now_ns, size_t active_clients) except -1
+    cpdef bint hand_over(self, uint64_t now_ns) except -1
     cpdef bint is_waiting(self) noexcept
     cpdef bint awaits_clients(self) noexcept
     cdef bint is_complete(self, uint64_t now_ns) noexcept

@@ -3,7 +3,7 @@
 An entry costs nine wake-ups of processes on three racks, whatever it holds. If every request were sent at once, the
 clients would split into groups that take turns, and each group would pay for its own entry.
 
-    blind overwrite --> outbox, at the end of the turn --> with many active clients, to the leader every OUTBOX_NS
+    blind overwrite --> outbox and leader, at the end of the turn
     other request   --> waits for the next requests of the clients that are in flight --> Coordinator.submit_all
 
 Invariants:
@@ -22,8 +22,6 @@ cdef enum:
     REPLY_NS_LEAST = 3000000
     REPLY_NS_MOST = 10000000
     RETURN_NS = 1000000             # the longest wait for the clients that have got them
-    OUTBOX_NS = 3000000
-    CROWDED_NS = 10000000           # for so long a node still counts as having many active clients
 
 
 cdef class Gathered:
@@ -31,15 +29,15 @@ cdef class Gathered:
 
 
 cdef class Gathering:
-    """`coordinators` are those of a LogNode, and `outboxes` are theirs."""
+    """`coordinators` are those of a LogNode."""
 
-    def __init__(self, coordinators, outboxes):
+    def __init__(self, coordinators):
         self.overwrites, self.waiting = [], []
-        self.aim(coordinators, outboxes)
+        self.aim(coordinators)
 
-    def aim(self, coordinators, outboxes):
+    def aim(self, coordinators):
         """Take other coordinators. Return the requests that wait, whose shards the caller must correct."""
-        self.coordinators, self.outboxes = list(coordinators), outboxes
+        self.coordinators = list(coordinators)
         return self.overwrites + self.waiting
 
     cpdef int add(self, Gathered request, size_t client, bint is_alone) except -1:
@@ -66,17 +64,15 @@ cdef class Gathering:
 
     cpdef bint is_waiting(self) noexcept:
         """Return whether hand_over must be called again within a millisecond."""
-        return self.is_delaying or len(self.waiting) > 0
+        return len(self.waiting) > 0
 
     cpdef bint awaits_clients(self) noexcept:
         """Return whether a batch waits only for the next requests of clients that have been answered."""
         return self.owed_clients == 0 and len(self.waiting) > 0
 
-    cpdef bint hand_over(self, uint64_t now_ns, size_t active_clients) except -1:
+    cpdef bint hand_over(self, uint64_t now_ns) except -1:
         """Give the coordinators what is due, at the end of a turn. Return whether they have something to send."""
-        cdef bint has_overwrites = len(self.overwrites) > 0, is_due, may_delay
-        if active_clients >= CLIENTS_LEAST:
-            self.crowded_ns = now_ns
+        cdef bint has_overwrites = len(self.overwrites) > 0, is_due
         if has_overwrites:
             self.offer_overwrites()
         self.expected_clients = max(self.expected_clients, self.owed_clients + self.waiting_clients)
@@ -84,14 +80,7 @@ cdef class Gathering:
         if is_due:
             self.handed_ns = now_ns
             self.submit_waiting()
-        if not (has_overwrites or self.is_delaying):
-            return is_due
-        may_delay = not is_due and now_ns < min(self.outbox_sent_ns + OUTBOX_NS, self.crowded_ns + CROWDED_NS)
-        if may_delay != self.is_delaying:
-            self.outboxes.is_delaying = self.is_delaying = may_delay
-        if not may_delay:
-            self.outbox_sent_ns = now_ns
-        return has_overwrites or not may_delay
+        return has_overwrites or is_due
 
     cdef bint is_complete(self, uint64_t now_ns) noexcept:
         if self.expected_clients < CLIENTS_LEAST or 8 * self.waiting_clients >= 7 * self.expected_clients:

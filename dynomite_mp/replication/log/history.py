@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, repeat
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
@@ -31,8 +31,33 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
 
-Overwrite = tuple[int, int, int]
-"""Timestamp, origin and sequence number."""
+Overwrite = tuple[int, int, int, bool]
+"""Timestamp, origin, sequence number, and whether it was blind."""
+BLIND_REPLY: Final = b""
+"""The stored reply of a blind overwrite."""
+
+
+class Acknowledgement(NamedTuple):
+    """When a coordinator answered a blind overwrite: behind the entry `since`, and between two of the leader's times."""
+
+    origin: int
+    since: int
+    earliest_us: int
+    latest_us: int
+
+    def precedes(self, timestamp: int, is_blind: bool) -> bool:
+        """Return whether another origin's write with that timestamp counts as later.
+
+        A write that had ended has gone to the followers and back, which takes longer than the clocks are uncertain. So
+        an uncertain write counts as later. Two blind overwrites have no such margin, and keep the order of arrival.
+        """
+        return timestamp > (self.latest_us if is_blind else self.earliest_us)
+
+    def loses_to(self, last: Overwrite | None) -> bool:
+        if last is None:
+            return False
+        timestamp, origin, seq, is_blind = last
+        return origin != self.origin and seq > self.since and self.precedes(timestamp, is_blind)
 
 
 @dataclass(slots=True)
@@ -51,11 +76,6 @@ class Scan:
             self.seq = page[-1].seq
         if log.first > log.last:
             self.seq = log.last
-
-
-def is_newer(last: Overwrite | None, origin: int, since: int, timestamp: int) -> bool:
-    """Whether an overwrite is later than a blind one, whose origin cannot have known it."""
-    return last is not None and last[0] > timestamp and last[1] != origin and last[2] > since
 
 
 class StoredReplies:
@@ -104,26 +124,28 @@ class Overwrites:
         self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
         self._newer_since_us = self._since_us = now_us  # and so is every one that is later than this
 
-    def covers(self, since: int, timestamp: int) -> bool:
-        return since >= self._since or timestamp > self._since_us
+    def covers(self, acknowledged: Acknowledgement) -> bool:
+        return acknowledged.since >= self._since or acknowledged.earliest_us > self._since_us
 
     def note(self, operation: Operation, seq: int) -> None:
-        for write in operation[4]:
+        origin, _, timestamp, reply, writes, _ = operation
+        for write in writes:
             if write[0] == OVERWRITE:
-                self._latest[operation[0]] = max(operation[2], self._latest.get(operation[0], 0))
-                self.newer.update(zip(write[2], repeat((operation[2], operation[0], seq))))
+                self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
+                self.newer.update(zip(write[2], repeat((timestamp, origin, seq, reply == BLIND_REPLY))))
 
-    def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int) -> None:
+    def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int, is_blind: bool) -> None:
         """Takes overwrites that are about to become part of the next entry."""
-        self.newer.update(zip(keys, repeat((timestamp, origin, self._copy.log.last + 1))))
+        self.newer.update(zip(keys, repeat((timestamp, origin, self._copy.log.last + 1, is_blind))))
         self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
 
-    def newer_among(self, keys: Sequence[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
+    def newer_among(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
         """The keys that have a newer overwrite, which the origin cannot have known."""
-        if not [other for other, latest in self._latest.items() if latest > timestamp and other != origin]:
+        origin, _, earliest_us, _ = acknowledged
+        if not [other for other, latest in self._latest.items() if latest > earliest_us and other != origin]:
             return set()
         lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
-        return {key for key, last in lasts if last and is_newer(last, origin, since, timestamp)}
+        return {key for key, last in lasts if last and acknowledged.loses_to(last)}
 
     def forget_old(self, now_us: int) -> None:
         self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us

@@ -3,8 +3,8 @@
 Its coordinator has answered before the leader had it. So its client may have gone on, and an INCR or EXPIRE of the
 same key can overtake it. The leader applies those writes again on top of it. The replies that they got stand.
 
-Invariant: a write counts as later only if the leader has executed it after the overwrite's timestamp. That timestamp is
-no earlier than the leader's clock at the reply, so a write that had ended before is never repeated.
+Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write that
+the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.protocol.log.entries import OVERWRITE, Write, entry_of
 from dynomite_mp.protocol.log.messages import WRITE, Asked
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
-from dynomite_mp.replication.log.history import Overwrite, Scan, is_newer
+from dynomite_mp.replication.log.history import BLIND_REPLY, Acknowledgement, Overwrite, Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 KEPT_US: Final = 1_000_000
@@ -53,13 +53,13 @@ class MissedWrites:
             keys = self._transactions.keys() & entry.keys
             for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, (), ()))
-            for origin, _, timestamp, _, writes, _ in entry.operations if keys else ():
+            for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
                 replaced = keys.intersection(key for write in writes if write[0] == OVERWRITE for key in write[2])
-                self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq))
+                self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 
-    def newer_among(self, keys: Iterable[bytes], origin: int, since: int, timestamp: int) -> set[bytes]:
-        return {key for key in keys if is_newer(self._overwrites.get(key), origin, since, timestamp)}
+    def newer_among(self, keys: Iterable[bytes], acknowledged: Acknowledgement) -> set[bytes]:
+        return {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}
 
     def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
         return chain.from_iterable(self._transactions[key] for key in (*keys, ALL_KEYS))
@@ -77,20 +77,23 @@ class LaterWrites:
         while self.recent and self.recent[0].started_us < now_us - KEPT_US:
             self._recent_us, self._recent_after = self.recent.popleft()[:2]
 
-    def covers(self, since: int, timestamp: int) -> bool:
-        return timestamp >= self._recent_us or since >= self._recent_after
+    def covers(self, acknowledged: Acknowledgement) -> bool:
+        return acknowledged.earliest_us >= self._recent_us or acknowledged.since >= self._recent_after
 
     def meeting(
-        self, keys: Sequence[bytes], since: int, timestamp: int, missed: MissedWrites | None
+        self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites | None
     ) -> list[Transaction]:
         """Return the later transactions that name one of these keys, oldest first."""
+        _, since, timestamp, _ = acknowledged
         found = {one.seq: one for one in missed.meeting(keys) if one.started_us > timestamp} if missed else {}
         keys = [*keys, ALL_KEYS]
         later = takewhile(lambda one: one.started_us > timestamp, reversed(self.recent))
         found |= {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
         return [found[seq] for seq in sorted(found) if seq > since]
 
-    def on_top(self, writes: Sequence[Write], origin: int, timestamp: int, later: Sequence[Transaction]) -> list[Write]:
+    def on_top(
+        self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction]
+    ) -> list[Write]:
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, or if its database was flushed later."""
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
@@ -98,15 +101,17 @@ class LaterWrites:
         conflicts: dict[bytes, Conflicts] = {}
         flushed: set[int] = set()
         entries = (entry_of(packed) for one in later for packed in self._copy.log.read(one.seq, 0))
-        for own, _, when, _, effects, _ in (operation for entry in entries for operation in entry.operations):
-            for part in (part for whole in effects for part in datastore.by_key(whole)) if own != origin else ():
-                if part[2] and part[2][0] in newest and when > timestamp:
+        for own, _, when, reply, effects, _ in (operation for entry in entries for operation in entry.operations):
+            if own == acknowledged.origin or not acknowledged.precedes(when, reply == BLIND_REPLY):
+                continue
+            for part in (part for whole in effects for part in datastore.by_key(whole)):
+                if part[2] and part[2][0] in newest:
                     conflicts.setdefault(part[2][0], datastore.conflicts()).note(when, part, False)
-                elif part[3] and not part[2] and when > timestamp:
+                elif part[3] and not part[2]:
                     flushed.add(part[1])
         found = [write for write in writes if write[2][0] not in conflicts]
         for key, rules in conflicts.items():
-            found += rules.merge(timestamp, newest[key], 0, now_ms) or ()
+            found += rules.merge(acknowledged.earliest_us, newest[key], 0, now_ms) or ()
         return [write for write in found if write[1] not in flushed]
 
 

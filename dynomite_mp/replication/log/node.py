@@ -286,6 +286,8 @@ class LogNode:
             self._beat()
         if around.outgoing or around.bulk.queues:
             self._send_all()
+        for coordinator in self.coordinators:
+            coordinator.acknowledge()
 
     def _can_send_more(self) -> bool:
         return any(map(CAN_SEND, self._all))

@@ -19,8 +19,6 @@ class Outboxes:
         self.tokens: dict[int, Pending] = {}
         """The newest one of each token. A read of such a key must not go to a replica directly."""
         self.serial = 0
-        self.is_delaying = False
-        """More overwrites are expected soon, so those in the outboxes are sent only with other requests."""
         self.coordinators: list[OutboxOwner] = []
 
     def is_confirmed(self, serial: int) -> bool:

@@ -47,7 +47,7 @@ class Peer:
     echo_us: int | None = None
     agreed_us: int | None = None
     """This node's wall clock minus its monotonic clock, when the two nodes last agreed on the time."""
-    lowest_us: int = 0
+    lowest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
 
 
@@ -91,11 +91,14 @@ class Peers:
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
         peer.outboxes = heartbeat.outboxes
         peer.echo_us = wall_us - heartbeat.sent_us
-        peer.lowest_us = heartbeat.wall_us - monotonic_us
-        if peer.highest_us and min(peer.highest_us) < peer.lowest_us:  # its clock has jumped ahead
+        lowest_us = heartbeat.wall_us - monotonic_us
+        if peer.highest_us and min(peer.highest_us) < lowest_us:  # its clock has jumped ahead
             peer.highest_us.clear()
-        if heartbeat.offset_us is not None and heartbeat.offset_us >= peer.lowest_us:
+        if heartbeat.offset_us is not None and heartbeat.offset_us >= lowest_us:
             peer.highest_us.append(heartbeat.offset_us)
+            if peer.lowest_us and max(peer.lowest_us) > heartbeat.offset_us:  # its clock has jumped back
+                peer.lowest_us.clear()
+        peer.lowest_us.append(lowest_us)
         before = peer.standing
         peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, _standing(peer.statuses)
         return peer.standing != before or self.routes.get(member) != member
@@ -145,6 +148,10 @@ class Peers:
         samples = self.all[member].highest_us
         return min(samples) if samples else None
 
+    def lowest_offset_us(self, member: str) -> int:
+        """Return at most that difference, for a node that has been heard."""
+        return max(self.all[member].lowest_us)
+
     def clock_error_us(self, own_offset_us: int) -> int:
         """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
 
@@ -173,7 +180,7 @@ class Peers:
         limit_us, skews = self._limits.skew_ms * 1000, {}
         for member, peer in self.all.items():
             if peer.highest_us:
-                ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us
+                ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us[-1]
                 skews[member] = ahead if ahead > limit_us else behind if behind < -limit_us else 0
         return skews
 

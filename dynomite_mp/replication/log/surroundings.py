@@ -40,6 +40,8 @@ class Surroundings:
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""
         self.outboxes: dict[str, int] = {}  # as in this node's last heartbeat
+        self.applied_us: dict[str, int] = {}
+        """By shard: the leader's time of the last write that this node has applied as its follower."""
         self.bulk = Bulk(me, limits, host.nonce)
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: deque[tuple[str, Message]] = deque()

@@ -58,7 +58,6 @@ cdef class PollSet:
     cdef bint hears_pieces          # the datastore sends the replies to a batch a few at a time
     cdef uint64_t rest_ns           # sleep before a lingering turn; 0: none
     cdef bint may_await             # wait for that datastore's reply instead: no pipelined request went to peers
-    cdef uint64_t crowd             # the sources of the last window
 
     cdef int add(self, Conn conn, uint32_t events) except -1
     cdef void mark_dirty(self, Conn conn) noexcept

@@ -229,7 +229,6 @@ cdef class PollSet:
         if self.hears_pieces and self.rest_ns == 0:
             self.rest_ns = rest_for_pieces(self.now_ns - self.window, self.sources, self.reads, self.requests)
         self.window = self.now_ns
-        self.crowd = self.sources
         self.sources = self.reads = self.requests = self.sent_on = 0
 
     def linger(self, doorbell_fd):

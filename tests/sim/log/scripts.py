@@ -1,5 +1,7 @@
 """What scripted tests of the replication log ask of a simulated datacenter with one shard."""
 
+from dynomite_mp.protocol.log.messages import BLIND, Requests
+
 from .runs import send
 from .world import UNIX_START_US
 
@@ -18,6 +20,29 @@ def stored(machine, key):
     """Return the key's value in the machine's own datastore."""
     machine.store.keys.now_ms = (UNIX_START_US + machine.world.now_us) // 1000
     return machine.store.keys.get(key.encode())
+
+
+def delay_overwrites(machine):
+    """Hold back what the machine's outbox sends, until another request follows. Return a function that ends this."""
+    around, held = machine.node._around, []
+    send_now = around.send
+
+    def send_held():
+        while held:
+            send_now(*held.pop(0))
+
+    def send_later(member, shard, message):
+        if type(message) is not Requests:
+            return send_now(member, shard, message)
+        held.append((member, shard, message))
+        return None if all(request[1] == BLIND for request in message.requests) else send_held()
+
+    def end():
+        del around.send
+        send_held()
+
+    around.send = send_later
+    return end
 
 
 def timed(machine, *words, level="DC_ONE"):

@@ -68,7 +68,7 @@ cdef class LogPath:
         self.targets = targets
         self.outbox, self.touched, self.blocked = {}, {}, {}
         self.unflushed = []
-        self.gathering = Gathering((), None)
+        self.gathering = Gathering(())
         self.sample_mask = ~<uint64_t>0
 
     def __dealloc__(self):
@@ -95,7 +95,7 @@ cdef class LogPath:
         self.in_order = None if service is None else service.commands.in_order
         self.touched = {}
         self.outbox = {} if outboxes is None else outboxes.tokens
-        for asker in self.gathering.aim(coordinators, outboxes):
+        for asker in self.gathering.aim(coordinators):
             asker.shard = self.shard_of((<LogAsker>asker).request.token)
         self.owners.is_logged = True
 
@@ -346,7 +346,7 @@ cdef class LogPath:
     cdef int act(self) except -1:
         cdef bint has_work = self.has_event and self.service is not None
         self.is_due = self.has_event = False
-        if self.gathering.hand_over(self.path.now_ns, self.path.crowd) or has_work:
+        if self.gathering.hand_over(self.path.now_ns) or has_work:
             self.service.flush()
             if not self.path.ticking and self.service.is_busy():
                 self.path.start_ticking()

@@ -11,7 +11,7 @@ from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log import world as simulator
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored, timed
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored, timed
 from tests.sim.log.store_commands import Keys
 
 QUORUM = {"level": "DC_QUORUM"}
@@ -273,7 +273,7 @@ def test_a_forced_leader_stays_and_a_new_replica_follows_it(world):
 
 def test_delayed_overwrites_outlast_their_coordinator_and_stay_before_later_writes(world):
     leader, other, _ = leader_first(world)
-    other.node.outboxes.is_delaying = True
+    delay_overwrites(other)
     assert ask(other, "SET", "n", "5") == b"OK" and ask(other, "INCR", "n") == 6
     assert ask(other, "SET", "k", "kept") == b"OK" and ask(other, "GET", "k") == b"kept"
     assert stored(leader, "k") is None

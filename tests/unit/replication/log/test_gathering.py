@@ -1,6 +1,5 @@
 """When the requests of a node's clients are handed to the coordinators, and in which order."""
 
-from types import SimpleNamespace
 
 import pytest
 
@@ -30,8 +29,7 @@ class Shard:
 class Node:
     def __init__(self):
         self.blind, self.batches, self.unanswered = [], [], []
-        self.outboxes = SimpleNamespace(is_delaying=False)
-        self.gathering = Gathering([Shard(self), Shard(self)], self.outboxes)
+        self.gathering = Gathering([Shard(self), Shard(self)])
         self.now_ns = START_NS
 
     def ask(self, client, *commands, shard=0):
@@ -41,13 +39,13 @@ class Node:
             request.is_overwrite = command.startswith((b"SET", b"DEL"))
             self.gathering.add(request, client, at == 0)
 
-    def turn(self, *clients, after_ms=0.0, active=0):
+    def turn(self, *clients, after_ms=0.0):
         """Return the sizes of the batches that leave."""
         self.now_ns += int(after_ms * MS)
         self.batches = []
         for client in clients:
             self.ask(client, b"INCR")
-        self.gathering.hand_over(self.now_ns, active)
+        self.gathering.hand_over(self.now_ns)
         return [len(batch) for batch in self.batches]
 
     def answer(self):
@@ -119,21 +117,3 @@ def test_the_requests_of_one_client_keep_their_order(node, commands):
     node.turn()
     handed = node.blind + [command for batch in node.batches for command in batch]
     assert [command for command in handed if command != b"INCR other"] == list(commands)
-
-
-@pytest.mark.parametrize(("active", "is_delayed"), [(15, False), (16, True)])
-def test_only_a_node_with_many_clients_delays_its_outboxes(node, active, is_delayed):
-    for _ in range(2):
-        node.ask(1, b"SET")
-        node.turn(after_ms=0.1, active=active)
-    assert node.outboxes.is_delaying == node.gathering.is_waiting() == is_delayed
-    node.turn(after_ms=3)
-    assert not node.outboxes.is_delaying and not node.gathering.is_waiting()
-
-
-def test_any_other_request_takes_the_delayed_overwrites_along(node):
-    for _ in range(2):
-        node.ask(1, b"SET")
-        node.turn(active=50)
-    assert node.outboxes.is_delaying
-    assert node.turn(2) == [1] and not node.outboxes.is_delaying

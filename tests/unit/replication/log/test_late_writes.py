@@ -8,7 +8,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.replication.log.history import Scan
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 
 CASES = {
     "increments": ("old", ["INCR k", "INCRBY k 10"], b"16", False),
@@ -26,11 +26,11 @@ def overtake(world, old, commands):
     if old:
         ask(second, "SET", "k", 100, level="DC_QUORUM")
         ask(second, "INCRBY", "k", 1000)  # it has ended before the SET, so it is not repeated
-    first.node.outboxes.is_delaying = True
+    deliver = delay_overwrites(first)
     assert ask(first, "SET", "k", 5) == b"OK"
     for text in commands:
         ask(second, *text.split())
-    return leader, first, second
+    return leader, first, second, deliver
 
 
 @pytest.mark.parametrize(("old", "commands", "value", "expires"), CASES.values(), ids=CASES)
@@ -38,26 +38,60 @@ def overtake(world, old, commands):
 def test_later_writes_are_applied_on_top(old, commands, value, expires, remote):
     world = started(remote=remote)
     settle_all(world)
-    leader, first, _ = overtake(world, old, commands)
-    first.node.outboxes.is_delaying = False
+    leader, _, _, deliver = overtake(world, old, commands)
+    deliver()
     settle_all(world)
     assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
     assert (remote_differences if remote else differences)(world) == []
 
 
+def slow_down(world, sender, target, delay_us):
+    """Delay one direction, which loosens one bound of the clocks' difference by as much."""
+    carry = world.carry
+
+    def slowly(source, to, *arguments, **named):
+        if (source, to) == (sender.member, target.member):
+            world.stall([source], [to], delay_us / 1e6)
+        carry(source, to, *arguments, **named)
+
+    world.carry, world.latency_us = slowly, lambda: 100
+    world.run(3)
+
+
+@pytest.mark.parametrize(("old", "commands", "value", "expires"), CASES.values(), ids=CASES)
+def test_writes_within_the_uncertainty_of_the_clocks_count_as_later(old, commands, value, expires):
+    world = started()
+    leader, first, _ = leader_first(world)
+    slow_down(world, first, leader, 50_000)
+    overtake(world, old, commands)[-1]()
+    settle(world)
+    assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
+
+
+@pytest.mark.parametrize("command", ["INCR k", "DEL k", "PEXPIRE k 100000", "SET k 1"])
+def test_a_write_that_had_ended_counts_as_earlier_however_uncertain_the_clocks_are(command):
+    world = started()
+    leader, first, second = leader_first(world)
+    slow_down(world, leader, first, 5000)
+    ask(second, *command.split())
+    assert ask(first, "SET", "k", 5) == b"OK"
+    settle(world)
+    assert (stored(leader, "k"), ask(leader, "PTTL", "k")) == (b"5", -1)
+
+
 def test_a_later_flush_stays():
     world = started()
-    leader, first, second = overtake(world, "old", [])
+    leader, _, second, deliver = overtake(world, "old", [])
     second.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
     assert world.run(1, lambda: stored(leader, "k") is None)
-    first.node.outboxes.is_delaying = False
+    deliver()
     settle(world)
     assert stored(leader, "k") is None
 
 
 def test_a_new_leader_finds_the_later_writes_in_its_log():
     world = started()
-    leader, first, second = overtake(world, "old", ["INCR k", "INCR k"])
+    leader, first, second, _ = overtake(world, "old", ["INCR k", "INCR k"])
     first.kill()
     world.run(3)
     FAULTS["kill"](world, leader)()
@@ -70,11 +104,12 @@ def test_a_new_leader_finds_the_later_writes_in_its_log():
 @pytest.mark.parametrize("absence", ["kill", "partition"])
 def test_clients_are_served_while_the_leader_reads_its_log_for_a_returning_node(absence, monkeypatch):
     world = started()
-    leader, first, second = overtake(world, "old", ["INCR k"])
+    leader, first, second, deliver = overtake(world, "old", ["INCR k"])
     if absence == "kill":
         end = FAULTS["kill"](world, first)
     else:
-        first.node.outboxes.is_delaying, end = False, partition(world, [first.member])
+        end = partition(world, [first.member])
+        deliver()
         world.run(2)
         assert ask(first, "INCR", "n") == 1
     for _ in range(400):

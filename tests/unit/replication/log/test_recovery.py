@@ -8,7 +8,7 @@ from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log.disk import flipped
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
 from tests.sim.log.world import World
 
@@ -337,7 +337,7 @@ def test_an_outbox_that_returns_late_does_not_undo_later_writes(nodes_per_rack, 
     others = [one for one in world.machines.values() if one is not leader]
     victim = min(others, key=lambda one: one.member in shard.members)
     world.run(1)
-    victim.node.outboxes.is_delaying = True
+    delay_overwrites(victim)
     assert [ask(victim, "SET", key, "old") for key in ("{k}set", "{k}deleted", "{k}kept")] == [b"OK"] * 3
     end = FAULTS["kill"](world, victim)
     world.run(1)

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
 from tests.unit.replication.log.test_recovery import (
     KEYS,
@@ -223,7 +223,7 @@ def test_an_outbox_undoes_no_write_that_the_leader_has_no_record_of():
     world = started(limits=SHORT_LOG)
     first, second, victim = leader_first(world)
     world.run(1)
-    victim.node.outboxes.is_delaying = True
+    delay_overwrites(victim)
     assert ask(victim, "SET", "k", "old") == b"OK"
     victim.kill()
     ask(first, "SET", "k", "new", **QUORUM)
