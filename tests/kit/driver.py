@@ -101,9 +101,14 @@ class Driver:
         self._pool = ThreadPoolExecutor(len(self._clients))
         self._running: list[Future[None]] = []
         self._began_s = time.monotonic()
+        self._offset_s = time.time() - self._began_s
+        self._stepped_s = 0.0
 
     def now_s(self) -> float:
-        return time.monotonic() - self._began_s
+        """Keys expire by the wall clock, which steps forwards when a suspended machine resumes. So does this time."""
+        wall_s, monotonic_s = time.time(), time.monotonic()
+        self._stepped_s = max(self._stepped_s, wall_s - monotonic_s - self._offset_s)
+        return monotonic_s - self._began_s + self._stepped_s
 
     def __enter__(self) -> Self:
         self._running = [self._pool.submit(self._run, client) for client in self._clients]

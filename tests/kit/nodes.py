@@ -36,6 +36,7 @@ from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PO
 from dynomite_mp.local_cluster.addresses import LOCKS as BLOCKS
 from dynomite_mp.metrics import status
 from tests.kit.preloaded import Adopted, Preloaded
+from tests.kit.processes import has_ended, holders
 
 T = TypeVar("T")
 
@@ -263,7 +264,12 @@ class Node:
         code = self.process.poll()
         if code is not None:
             raise AssertionError(f"{self} ended with exit code {code}")
-        return self.states() == {"running"} and self.accepts()
+        return self.states() == {"running"} and self._has_datastore() and self.accepts()
+
+    def _has_datastore(self) -> bool:
+        """The io workers do not wait long for a managed datastore, so they may connect after it is running."""
+        is_expected = self.program == PRODUCT and "servers" not in self.conf and self.conf.get("preconnect", True)
+        return not is_expected or bool(Slab.open(self.slab_name).totals().get("server_up"))
 
     def states(self) -> set[str]:
         """The states of all its processes; empty before there is a slab of this start, and after its end."""
@@ -383,34 +389,6 @@ class Node:
     def store(self) -> Resp:
         """A connection to the managed datastore itself, past the node."""
         return Resp(self.outside_store.socket_path if self.outside_store else self.runtime_dir / "datastore.sock")
-
-
-def open_paths(pid: int) -> set[str]:
-    """Targets of the open descriptors of a process; none when it is gone."""
-    found = set()
-    with contextlib.suppress(OSError):
-        for fd in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208, a Path each is most of the work
-            with contextlib.suppress(OSError):
-                found.add(os.readlink(f"/proc/{pid}/fd/{fd}"))  # noqa: PTH115
-    return found
-
-
-def holders(locks: set[str]) -> list[psutil.Process]:
-    """Other processes that hold one of these lock files open."""
-    found = []
-    for pid in psutil.pids():
-        if pid != os.getpid() and not locks.isdisjoint(open_paths(pid)):
-            with contextlib.suppress(psutil.NoSuchProcess):
-                found.append(psutil.Process(pid))
-    return found
-
-
-def has_ended(process: psutil.Process) -> bool:
-    """An orphan may wait for seconds until it is collected; by then its last thread has closed all that it had."""
-    try:
-        return process.status() == psutil.STATUS_ZOMBIE and process.num_threads() == 1
-    except psutil.NoSuchProcess:
-        return True
 
 
 def destroy_all(nodes: Sequence[Node]) -> None:

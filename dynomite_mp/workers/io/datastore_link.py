@@ -77,6 +77,7 @@ class DatastoreLink:
         self._refusal = ""  # why the datastore refused this connection
 
     def start(self) -> None:
+        self._timer = None
         self._loop.create_task(self._connect())
 
     def close(self) -> None:
@@ -86,8 +87,14 @@ class DatastoreLink:
         if self._conn is not None:
             self._conn.close()
 
+    def skip_backoff(self) -> None:
+        """Connect now if the link waits for its next attempt."""
+        self._backoff_ms = BACKOFF_FIRST_MS
+        if self._timer is not None and not self._is_closed:
+            self._timer.cancel()
+            self.start()
+
     async def _connect(self) -> None:
-        self._timer = None
         try:
             sock = await dialling.dial(self._loop, self._address.address)
         except OSError as failure:

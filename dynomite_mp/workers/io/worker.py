@@ -331,6 +331,9 @@ class IoWorker(Worker):
             self._timeout_factor = int(value)
         elif key == "node_state":
             self._set_state(NodeState[str(value).upper()])
+        elif (key, value) == ("datastore_state", "running"):
+            for link in self._links:
+                link.skip_backoff()
         elif key == "election":
             self._log.force_election()
             self._mode.force()

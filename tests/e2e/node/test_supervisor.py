@@ -10,7 +10,8 @@ import pytest
 
 from dynomite_mp.enums import ExitCode
 from tests.kit.freezing import freeze
-from tests.kit.nodes import MINIMAL_NODE, Node, Nodes, Resp, open_paths, wait_for
+from tests.kit.nodes import MINIMAL_NODE, Node, Nodes, Resp, wait_for
+from tests.kit.processes import open_paths
 
 WORKERS = ("io[0]", "gossip", "replication", "admin")
 

@@ -3,6 +3,7 @@ a script keeps out of the append-only file."""
 
 import contextlib
 import os
+import signal
 import subprocess
 import time
 
@@ -12,6 +13,7 @@ from tests.e2e.log.stage import PATIENT, is_error, leader_first, log_stage, stor
 from tests.e2e.recovery.test_lost_disks import kill, recover, start
 from tests.kit import damage
 from tests.kit.cluster import many
+from tests.kit.freezing import freeze
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Resp, wait_for
 from tests.kit.scenarios.disk_full import SmallDisk, can_mount
@@ -139,10 +141,12 @@ def test_evictions_do_not_explain_a_flushed_datastore(policy):
     with log_stage(datastore_maxmemory_bytes=12 << 20, datastore_eviction_policy=policy, **PATIENT) as stage:
         leader = leader_first(stage.cluster)[0]
         assert leader.call("INCR", "n") == 1
+        freeze(io_worker := leader.pid_of("io[0]"))  # or it may evict n at the followers too, before the flush
         with leader.store() as store:
             for number in range(300):
                 store.call("SET", f"cached{number}", "x" * 50_000, "EX", 1000)
             store.call("FLUSHALL")
+        os.kill(io_worker, signal.SIGCONT)
         wait_for(lambda: total(stage.cluster, "log_full_syncs"), 30, "a full sync")
         stage.cluster.wait_leading()
         assert leader.call("INCR", "n") == 2

@@ -16,8 +16,9 @@ from tests.kit import history
 from tests.kit.cluster import Cluster, contents, keep_logs, rack_of, same_value, targets
 from tests.kit.driver import Driver
 from tests.kit.faults import signal_all
-from tests.kit.nodes import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, has_ended, wait_for
+from tests.kit.nodes import PEER_PORT, STATS_PORT, AddressBlock, Node, Nodes, Resp, wait_for
 from tests.kit.operations import Conditions, Outcome, key_of
+from tests.kit.processes import has_ended
 from tests.kit.workloads import KINDS, Workloads
 
 PATIENT = {"datastore_persistence": "none", "hash_tag": '"{}"', "peer_silence_ms": 5000, "timeout": 30_000}
