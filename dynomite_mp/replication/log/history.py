@@ -38,7 +38,7 @@ BLIND_REPLY: Final = b""
 
 
 class Acknowledgement(NamedTuple):
-    """When a coordinator answered a blind overwrite: behind the entry `since`, and between two of the leader's times."""
+    """When a coordinator answered a blind overwrite: behind entry `since`, and between two of the leader's times."""
 
     origin: int
     since: int

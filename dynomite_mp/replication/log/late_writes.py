@@ -3,8 +3,8 @@
 Its coordinator has answered before the leader had it. So its client may have gone on, and an INCR or EXPIRE of the
 same key can overtake it. The leader applies those writes again on top of it. The replies that they got stand.
 
-Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write that
-the overwrite's coordinator had seen does not; see Acknowledgement.
+Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
+that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 from collections import deque
