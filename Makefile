@@ -6,6 +6,8 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 MAKEFLAGS += --no-print-directory
+# Without the cache, each pytest process rewrites the assertions of all tests and of hypothesis again.
+unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -72,7 +74,7 @@ build/.built: $(VENV)/.installed $(NATIVE) setup.py
 
 .PHONY: build
 build: build/.built ## virtual environment, dependencies and compiled modules
-	@$(PY) -m compileall -q dynomite_mp  # else, with PYTHONDONTWRITEBYTECODE, each node that starts does it again
+	@$(PY) -m compileall -q dynomite_mp  # a node that runs with PYTHONDONTWRITEBYTECODE would do it at each start
 
 # ---- use -------------------------------------------------------------------------------------------------------------
 

@@ -175,13 +175,15 @@ class Slab:
     def _process_word(self, process: int) -> int:
         return (self._header["process_offset"] + process * self._header["process_stride_bytes"]) // 8
 
+    def _cells(self, process_word: int) -> list[int]:
+        start = process_word + layout.PROCESS_HEADER_WORDS
+        return self._words[start : start + len(self._cell_names)].tolist()
+
     def process(self, process: int) -> ProcessValues:
         """Header and counters of the process at that place."""
         word = self._process_word(process)
         head = dict(zip(layout.PROCESS_SUPERVISOR_WORDS, self._words[word : word + 7].tolist(), strict=True))
-        cells = word + layout.PROCESS_HEADER_WORDS
-        values = self._words[cells : cells + len(self._cell_names)].tolist()
-        counters = dict(zip(self._cell_names, values, strict=True))
+        counters = dict(zip(self._cell_names, self._cells(word), strict=True))
         heartbeat_ns = self._words[word + layout.PROCESS_HEARTBEAT_WORD]
         return ProcessValues(**head, heartbeat_ns=heartbeat_ns, counters=counters)
 
@@ -190,13 +192,15 @@ class Slab:
 
     def totals(self) -> dict[str, int]:
         """Every counter of the node, groups and processes merged, and each group's cell by its own name too."""
+        rows = (self._cells(self._process_word(process)) for process in range(self.process_count))
         totals: dict[str, int] = {}
-        for process in self.processes():
-            for cell, value in process.counters.items():
-                base = cell.partition(":")[0]
-                for name in {cell, base}:
-                    before = totals.get(name, 0)
-                    totals[name] = max(before, value) if base in _MERGE_MAX else before + value
+        for cell, values in zip(self._cell_names, zip(*rows, strict=True), strict=False):
+            base = cell.partition(":")[0]
+            merge = max if base in _MERGE_MAX else sum
+            total = merge(values)
+            if base != cell:
+                totals[cell] = total
+            totals[base] = merge((totals[base], total)) if base in totals else total
         return totals
 
     def commands(self) -> list[int]:

@@ -42,7 +42,8 @@ T = TypeVar("T")
 
 REPO = Path(__file__).resolve().parents[2]
 STORE_PORT = 22122  # of an external datastore
-POLL_S = 0.02
+POLL_S, POLL_S_MOST = 0.02, 0.15
+POLL_REST = 10  # times the CPU time of a condition, so that waiting leaves the processors to the nodes
 STOOD_STILL_S = 2.0
 ORDERLY_END_S = 15.0
 PATIENCE = float(os.environ.get("DYNOMITE_MP_TEST_PATIENCE", "1"))  # more where everything is slow: sanitizers
@@ -63,6 +64,7 @@ def wait_for(condition: Callable[[], T], timeout_s: float = 10.0, what: str = ""
     deadline = time.monotonic() + timeout_s
     last: object = None
     while True:
+        used_s = time.thread_time()
         try:
             value = condition()
             if value:
@@ -72,9 +74,9 @@ def wait_for(condition: Callable[[], T], timeout_s: float = 10.0, what: str = ""
             last = error
         if time.monotonic() >= deadline:
             raise AssertionError(f"waited {timeout_s} s in vain for {what or condition.__name__}; last: {last!r}")
-        before = time.monotonic()
-        time.sleep(poll_s)
-        late_s = time.monotonic() - before - poll_s
+        before, pause_s = time.monotonic(), max(poll_s, min((time.thread_time() - used_s) * POLL_REST, POLL_S_MOST))
+        time.sleep(pause_s)
+        late_s = time.monotonic() - before - pause_s
         deadline += late_s if late_s > STOOD_STILL_S else 0.0
 
 

@@ -129,7 +129,8 @@ class Mover:
         return 0 < len(self._peers_reports()) == len(self._configured.nodes) - 1 and not self.contradicting
 
     def _peers_reports(self) -> dict[str, Report]:
-        return {address: report for address, report in self._unmapped.items() if address in self._configured.ids}
+        ids = self._configured.ids
+        return {address: report for address, report in self._unmapped.items() if address in ids}
 
     @property
     def contradicting(self) -> list[str]:

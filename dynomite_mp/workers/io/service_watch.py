@@ -37,6 +37,7 @@ from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 log = logging.getLogger("dynomite_mp.io")
 
 LOOK_S: Final = 0.08  # the worker's timer is a little slower
+RENEW_S: Final = 1.0  # for what the shards do not show, such as the addresses of peers
 ASK_AGAIN_S: Final = 5.0
 REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too
@@ -136,6 +137,7 @@ class ServiceWatch:
         self._me = ""
         self._shards: Sequence[Shard] = ()
         self._looked_s = -math.inf
+        self._seen: Sequence[ShardView] = ()  # at that time
         self._blocked_s = math.inf  # since when there is an obstacle
         self._confirmed_s = -math.inf  # when the first io worker last sent, or this one last got, a sign of life
         self._has_started = self._is_stopping = self._is_synced = False
@@ -159,11 +161,19 @@ class ServiceWatch:
         if not self._is_first:
             self._check_first_worker(now_s, silence_s)
             return
-        if now_s >= self._looked_s + LOOK_S:
+        if now_s >= self._looked_s + LOOK_S and not self._is_unchanged(now_s):
             self.look()
         if config.io_workers > 1 and now_s >= self._confirmed_s + silence_s / CONFIRMATIONS:
             self._confirmed_s = now_s
             self._broadcasts.ask(OWN_NODE, "outlook_holds")
+
+    def _is_unchanged(self, now_s: float) -> bool:
+        """Return whether an idle node can keep its outlook. Building one is most of what such a node costs."""
+        is_calm = not (self.outlook.obstacle or self.outlook.lacks_quorum or self._refusing_until_s)
+        if not is_calm or now_s >= self._looked_s + RENEW_S or self._sources.log_node() is None:
+            return False
+        views = self._views(self._me, {})
+        return views == self._seen and self._judge(self._me, views, None) == ("", self.outlook.masters)
 
     def _check_first_worker(self, now_s: float, silence_s: float) -> None:
         """The other nodes fail over when the first io worker is silent. A single node has nowhere to send clients."""
@@ -232,7 +242,7 @@ class ServiceWatch:
             return self.outlook
         self._looked_s = self._loop.time()
         me, members = self._me, {member_of(one.node): one for one in self._sources.members()}
-        views = self._views(me, members)
+        views = self._seen = self._views(me, members)
         of_shards = serving.obstacle_of(views)
         obstacle, masters = self._judge(me, views, of_shards)
         own = [view for view in views if me in view.shard.members]
