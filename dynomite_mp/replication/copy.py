@@ -35,11 +35,10 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.surroundings import Surroundings
-from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager
+from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting
 
 log = logging.getLogger("dynomite_mp.io")
 
-PAGE_BYTES_MOST: Final = 8 * PAGE_BYTES  # the source enforces it, because the last page does not predict the next
 TOGETHER_MOST: Final = DIRTY_KEYS_STORED // 2
 RELOADED_MOST: Final = 10_000
 UNUSED_TIMEOUTS: Final = 12
@@ -407,22 +406,19 @@ class Source:
         if fetch.only_missing:
             keys = yield from datastore.missing(keys)
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
-            keys = keys[: (yield from self._fitting(keys))]
+            keys = keys[: (yield from fitting(datastore, keys))]
         writes = yield from datastore.page_values(keys, fetch.is_portable, self._around.wall_ms())
         if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
 
-    def _fitting(self, keys: Sequence[bytes]) -> Job[int]:
-        if len(keys) <= PAGE_KEYS_FIRST:
-            return len(keys)
-        return max(PAGE_KEYS_FIRST, (yield from self._copy.datastore.fitting(keys, PAGE_BYTES_MOST)))
-
     def _small_page(self, member: str, fetch: Fetch, owns: Owns) -> Job[tuple[Cursor | None, list[bytes]] | None]:
         """List fewer keys from the same cursor until their values are small enough."""
+        datastore = self._copy.datastore
         while page := (yield from self._page(member, fetch)):
             keys = page[1] if owns is None else list(filter(owns, page[1]))
-            if fetch.page_keys <= PAGE_KEYS_FIRST or (count := (yield from self._fitting(keys))) == len(keys):
+            count = len(keys) if fetch.page_keys <= PAGE_KEYS_FIRST else (yield from fitting(datastore, keys))
+            if count == len(keys):
                 return page[0], keys
             fetch = fetch._replace(page_keys=min(count, fetch.page_keys // 2))
         return None

@@ -1,13 +1,15 @@
-"""The size of a copy's pages, and the parts in which a large one arrives. Syncs, reloads and moves share this."""
+"""The size of a copy's pages, and the parts in which a large one arrives. All copiers share this."""
 
 from collections.abc import Collection, Sequence
 from typing import Final, Generic, TypeVar
 
+from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.protocol.log.moves import Pulled
 
 PAGE_BYTES: Final = 1 << 20
+PAGE_BYTES_MOST: Final = 8 * PAGE_BYTES  # the source enforces it, because the last page does not predict the next
 PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
 SKIPPED_MOST: Final = 64
 
@@ -18,6 +20,13 @@ def next_page_keys(page_keys: int, page: Sequence[Write], keys_most: int, bytes_
     """Return how many keys to ask for after this page. The source's clients wait while it reads one."""
     size_bytes = sum(len(write[3]) for write in page)
     return max(1, min(2 * page_keys, keys_most, page_keys * bytes_most // max(size_bytes, 1)))
+
+
+def fitting(datastore: Datastore, keys: Sequence[bytes]) -> Job[int]:
+    """Return how many of these keys make a page."""
+    if len(keys) <= PAGE_KEYS_FIRST:
+        return len(keys)
+    return max(PAGE_KEYS_FIRST, (yield from datastore.fitting(keys, PAGE_BYTES_MOST)))
 
 
 class Pager(Generic[Answer]):

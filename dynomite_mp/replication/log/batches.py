@@ -53,6 +53,7 @@ REMOTE_WRITES_MOST: Final = 4096
 """Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
 MERGE_IDLE_ROUNDS: Final = 30
+MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
 UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
 
 Answer = tuple[str, int, int, int, bytes | None]
@@ -277,9 +278,11 @@ class Batches:
     def _merge_of(self, request: Request) -> Merge:
         _, kind, _, _, (source, *payload), since, _ = request
         if source in self._merges:
-            merge = self._merges[source][0]
+            merge = self._merges.pop(source)[0]
         else:
-            merge = Merge(self._copy, source, since, payload[0][0][2] if kind == MERGE else 0)
+            self._merges = dict(list(self._merges.items())[-MERGES_KEPT:])
+            memory = self._copy.scratch(), self._around.limits.history_bytes
+            merge = Merge(self._copy, *memory, source, since, payload[0][0][2] if kind == MERGE else 0)
             self._around.host.count("log_incomplete_merges", not merge.is_complete)
         self._merges[source] = merge, 0
         return merge

@@ -11,6 +11,7 @@ interrupted can start again, with any leader, and merges each entry once.
 
 import logging
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
@@ -29,6 +30,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -65,6 +67,8 @@ class HandOver:
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
         self._wanted: dict[bytes, None] = {}
+        self._page_keys = PAGE_KEYS_FIRST
+        self._listed: list[bytes] = []  # by the scan, and not yet sent
         self._name = shard.name
         self._after = self._read = after
         self._has_gap = False
@@ -91,7 +95,7 @@ class HandOver:
 
     @property
     def _has_values(self) -> bool:
-        return bool(self._wanted) or self._changed_from is not None or self._cursor is not None
+        return bool(self._wanted or self._listed) or self._changed_from is not None or self._cursor is not None
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -145,21 +149,25 @@ class HandOver:
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
             self._source, self._fork = self._around.host.nonce(), self._copy.clean
-        if is_wanted:
-            keys = [self._wanted.popitem()[0] for _ in range(min(KEYS_AT_ONCE, len(self._wanted)))]
-            cursor = self._cursor
-        else:
+        if not (is_wanted or self._listed):
             assert self._cursor is not None
-            after, keys = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
-            cursor = after or None
+            after, self._listed = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
+            self._cursor = after or None
+        keys = list(islice(reversed(self._wanted) if is_wanted else self._listed, self._page_keys))
+        keys = keys[: (yield from fitting(datastore, keys))]
         writes = yield from datastore.values(keys, False, self._around.wall_ms())
+        self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         if not (is_wanted or self._has_gap):
             writes = datastore.if_absent(writes)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
         self._values.take(pending)
         self._values.send([pending])
-        self._cursor = cursor
+        if is_wanted:
+            for key in keys:
+                del self._wanted[key]
+        else:
+            del self._listed[: len(keys)]
 
     def _want_changed(self, start: bytes) -> None:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)

@@ -3,9 +3,11 @@
 The log has all three, so they need no replication of their own, and any new leader can read them.
 """
 
+from array import array
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import islice, repeat
 from typing import Final, NamedTuple
 
@@ -24,12 +26,15 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     Write,
     pack,
+    unpack,
 )
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
+NOTE_BYTES: Final = 300  # in memory, beside its content
 
 Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""
@@ -154,30 +159,35 @@ class Overwrites:
 
 @dataclass(slots=True)
 class KeyHistory:
-    unread: list[tuple[int, Write, bool]] = field(default_factory=list)
-    conflicts: Conflicts | None = None
-    existed: bool = False
-    """The leader had the key when the logs diverged, and the other side has not overwritten it."""
-    is_unshared: bool = False
-    """The other side did not have that key, for example because it had lost its datastore."""
+    conflicts: Conflicts
+    existed: bool
+    """The leader had the key when the logs diverged."""
 
 
 class Merge:
     """The leader's side of one hand-over: what its log has since the two logs diverged, by key.
 
+    As between datacenters, those writes are in a scratch file, and at most `most_bytes` of them are in memory.
+
     `first_us` is the time of the other side's first write. If that side began empty, earlier writes are not concurrent
     with its own, and its whole values replace no key that the leader had. They were computed without that key.
     """
 
-    def __init__(self, copy: LocalCopy, source: int, since: int, first_us: int = 0) -> None:
+    def __init__(
+        self, copy: LocalCopy, scratch: Scratch, most_bytes: int, source: int, since: int, first_us: int
+    ) -> None:
         self._copy = copy
+        self._scratch, self._most_bytes, self._loaded_bytes = scratch, most_bytes, 0
         self._concurrent_us = 0 if since else first_us
         self._source = source
         self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
         self.scan = Scan(since, since)
-        self._keys: dict[bytes, KeyHistory] = {}
+        self._loaded: dict[bytes, KeyHistory] = {}
+        self._is_unshared: dict[bytes, bool] = {}
+        """By a key that `existed`: whether the other side did not have it, for example because it had lost its
+        datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._merged: set[bytes] = set()
-        self._requests: set[tuple[int, int]] = set()
+        self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
         self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
@@ -190,13 +200,17 @@ class Merge:
         log = self._copy.log
         if self.scan.seq + 1 < log.first:  # the table of changed keys has taken the place of those entries
             self._first, self.is_complete = log.first, False
-        for entry in self.scan.next_entries(log):
-            self._read(entry)
+        notes = [note for entry in self.scan.next_entries(log) for note in self._read(entry)]
+        if notes:
+            self._scratch.add(notes)
+            if self._loaded_bytes > self._most_bytes:  # between two entries, the log has all that was merged
+                self._loaded, self._loaded_bytes = {}, 0
         return self.scan.seq >= log.last
 
-    def _read(self, entry: Entry) -> None:
+    def _read(self, entry: Entry) -> Iterator[Note]:
+        absent = set(entry.absent)
         for origin, number, timestamp, _, writes, source in entry.operations:
-            self._requests.add((origin, number))
+            insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
                 self._oldest_us = timestamp
             if writes and writes[0][0] == RESTATE:
@@ -207,12 +221,14 @@ class Merge:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 for key in write[2] if write[0] < PUBLISHED else ():
-                    if (history := self._keys.get(key)) is None:
-                        existed = write[0] == MODIFY and key not in entry.absent and source != self._source
-                        history = self._keys[key] = KeyHistory(existed=existed)
-                    if source == self._source and not self._since:
+                    is_merged = source == self._source
+                    if is_merged and not self._since:
                         self._merged.add(key)
-                    history.unread.append((timestamp, write, source == self._source))
+                    note = pack((timestamp, write, is_merged, write[0] == MODIFY and not (is_merged or key in absent)))
+                    if history := self._loaded.get(key):
+                        history.conflicts.note(timestamp, write, is_merged)
+                        self._loaded_bytes += NOTE_BYTES + len(note)
+                    yield key, NoteKind.WRITE, entry.seq, timestamp, note
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
 
@@ -222,24 +238,29 @@ class Merge:
             missing = set((yield from self._copy.datastore.missing(new)))
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
+    def _history_of(self, key: bytes) -> KeyHistory | None:
+        if key not in self._loaded:
+            for note in self._scratch.get(key, 0, UNLIMITED)[0]:
+                timestamp, write, is_merged, existed = unpack(note)
+                if key not in self._loaded:
+                    self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
+                self._loaded[key].conflicts.note(timestamp, write, is_merged)
+                self._loaded_bytes += NOTE_BYTES + len(note)
+        return self._loaded.get(key)
+
     def _conflicts_of(self, key: bytes) -> Conflicts:
-        history = self._keys.get(key)
-        if history is None:
-            return self._copy.datastore.conflicts()
-        if history.conflicts is None:
-            history.conflicts = self._copy.datastore.conflicts()
-        for timestamp, write, is_merged in history.unread:
-            history.conflicts.note(timestamp, write, is_merged)
-        history.unread.clear()
-        return history.conflicts
+        history = self._history_of(key)
+        return self._copy.datastore.conflicts() if history is None else history.conflicts
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
         """A SET NX goes underneath the leader's increments. That is wrong if those had built on an older value."""
         key = write[2][0]
-        if history := self._keys.get(key):
-            history.existed &= write[0] != OVERWRITE
-            history.is_unshared = history.existed and (history.is_unshared or key not in present)
-            if history.is_unshared and write[0] == CREATE:
+        if (history := self._history_of(key)) and history.existed:
+            if write[0] == OVERWRITE:
+                self._is_unshared[key] = False
+            elif key not in present:
+                self._is_unshared.setdefault(key, True)
+            if self._is_unshared.get(key) and write[0] == CREATE:
                 return self._copy.datastore.conflicts()
         return self._conflicts_of(key)
 
@@ -249,7 +270,8 @@ class Merge:
 
     def has(self, operation: Operation) -> bool:
         """Whether the request was executed on both sides, because its coordinator sent it again."""
-        is_shared = (operation[0], operation[1]) in self._requests
+        numbers = self._requests.get(operation[0], ())
+        is_shared = (at := bisect_left(numbers, operation[1])) < len(numbers) and numbers[at] == operation[1]
         for write in operation[4] if is_shared else ():
             self._shared.setdefault(write[3], []).append(operation[2])
         return is_shared

@@ -59,6 +59,7 @@ class LocalCopy:
         self.datastore = datastore
         self.log = EntryLog(disk)
         self._disk = disk
+        self.scratch = disk.scratch
         self._origins_most = origins_most
         self.contents = Contents.LOST
         self._remains = Remains.NOTHING

@@ -221,6 +221,7 @@ class Disaster:
         racks, nodes_per_rack = rng.choice([(3, 1)] * 12 + [(2, 1), (2, 1), (5, 1), (3, 2)])
         log_bytes = rng.choice((1500, 6000, 1 << 30))
         limits = Limits(log_bytes=log_bytes, recent_bytes=rng.choice((500, 1200)), part_bytes=1024)
+        limits = limits._replace(history_bytes=1000) if seed % 2 else limits
         self.world = World(seed, racks, nodes_per_rack, limits)
         self.rng, self.ledger = self.world.rng, Ledger(self.world)
         self.level = rng.choice(("DC_QUORUM", "DC_QUORUM", "DC_QUORUM", "DC_ONE"))

@@ -3,9 +3,10 @@
 import pytest
 
 from dynomite_mp.protocol.log.messages import Append, opened, pieces_of
-from dynomite_mp.replication.copy import PAGE_BYTES_MOST, Source
+from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
+from dynomite_mp.replication.pager import PAGE_BYTES_MOST
 from tests.kit.operations import Outcome
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored

@@ -2,9 +2,11 @@
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.protocol.log.messages import Remains
+from dynomite_mp.protocol.log.entries import RESERVED, pack
+from dynomite_mp.protocol.log.messages import VALUES, Remains
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.stream import Stream
+from dynomite_mp.replication.pager import PAGE_BYTES_MOST
 from tests.kit.operations import Error
 from tests.sim.log.disk import flipped
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
@@ -326,6 +328,46 @@ def test_a_partition_that_outlasts_the_log_keeps_the_overwrites_and_deletions_of
     settle(world)
     assert world.counts["log_incomplete_merges"]
     assert [stored(majority, key) for key in ("k1", "k2", "k3", minority.member)] == [None, b"late", b"late", b"80"]
+
+
+def test_a_merge_keeps_only_a_part_of_the_leaders_writes_in_memory(monkeypatch):
+    monkeypatch.setattr("dynomite_mp.replication.log.batches.WORKS_MOST", 10)
+    world = started(limits=Limits(history_bytes=3000))
+    majority, _, minority = leader_first(world)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    for number in range(60):
+        for machine, words in ((minority, ("SET", 5, "NX")), (majority, ("INCR",)), (minority, ("INCRBY", 10))):
+            ask(machine, words[0], f"n{number}", *words[1:])
+    heal()
+    loaded, batches = [0], replica_of(majority).role._batches
+
+    def is_settled():
+        loaded.extend(len(merge._loaded) for merge, _ in batches._merges.values())
+        return world.is_settled()
+
+    assert world.run(30, is_settled, every_us=0) and 0 < max(loaded) < 30
+    assert {stored(majority, f"n{number}") for number in range(60)} == {b"16"} and differences(world) == []
+
+
+def test_a_hand_over_sends_large_values_in_small_pages(monkeypatch):
+    world, sizes, take = started(), [], Stream.take
+    majority, _, minority = leader_first(world)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    ask(minority, "SADD", "large", "x" * 300_000)
+    for number in range(60):
+        ask(minority, "SUNIONSTORE", f"copy{number}", "large")
+
+    def noted(stream, pending):
+        sizes.extend([len(pack(pending.payload))] if pending.kind == VALUES else [])
+        take(stream, pending)
+
+    monkeypatch.setattr(Stream, "take", noted)
+    heal()
+    settle(world)
+    assert sum(sizes) > 60 * 300_000 and max(sizes) < PAGE_BYTES_MOST
+    assert stored(majority, "copy59") == stored(majority, "large") and differences(world) == []
 
 
 @pytest.mark.parametrize("log_bytes", [1 << 30, 2000], ids=["in the log", "in the table of changed keys"])
