@@ -1,7 +1,7 @@
 """The side of a shard that every node has: it takes its clients' requests to the leader, whichever replica that is.
 
     request --> waits for a leader --> Stream --> reply, or the same request to the next leader
-    blind overwrite at DC_ONE --> outbox on disk --> the same Stream --> OK, without waiting for the leader
+    blind overwrite at DC_ONE --> Outbox --> the same Stream --> OK, without waiting for the leader
 
 Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
@@ -11,14 +11,11 @@ Invariants:
   write ahead of such a read.
 """
 
-import logging
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import chain, repeat, takewhile
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import Write, pack, unpack
+from dynomite_mp.protocol.log.entries import unpack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -32,16 +29,13 @@ from dynomite_mp.protocol.log.messages import (
     known,
 )
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
+from dynomite_mp.replication.log.outbox import Outbox
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.recalls import GivenUp
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.log.surroundings import Surroundings
 
-log = logging.getLogger("dynomite_mp.io")
-
-OUTBOX_WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
-OUTBOX_BYTES_MOST: Final = 16 << 20
 RUN_MOST: Final = 256
 GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
 
@@ -75,22 +69,16 @@ class Coordinator:
         self._statuses = statuses
         patience_ms = 2 * around.limits.silence_ms if self._is_remote else 0
         self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
-        self._outbox = None if self._is_remote else around.host.disk(shard).records("outbox")
-        self._earlier = self._recover()  # streams of earlier processes go first
+        records = None if self._is_remote else around.host.disk(shard).records("outbox")
+        self.outbox = Outbox(around, shard.name, self._stream, outboxes, records)
         self._commands = around.host.commands
-        self._run: Pending | None = None  # the blind overwrites of this turn
-        self._logged: list[Pending] = []  # those that are in the outbox, and whose clients get OK when they are sent
         self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
-        self._blind: deque[Pending] = deque()  # unconfirmed, oldest first
-        self._blind_bytes = self._blind_writes = 0
         self._status: Status | None = None  # of the leader
         self._since = 0
-        self._trimmed_ms = 0.0
         self._leaderless_ms: float | None = around.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
         self.given_up = GivenUp()
-        outboxes.coordinators.append(self)
 
     @property
     def leader(self) -> str:
@@ -98,26 +86,17 @@ class Coordinator:
 
     @property
     def is_idle(self) -> bool:
-        return not (self._stream.sent or self._stream.unsent or self._earlier)
-
-    @property
-    def outbox_writes(self) -> int:
-        return self._blind_writes + sum(map(len, self._earlier))
-
-    @property
-    def outbox_since(self) -> int | None:
-        """The entry that the oldest unconfirmed overwrite came after."""
-        return next((run.since for run in chain(*(one.sent.values() for one in self._earlier), self._blind)), None)
+        return not (self._stream.sent or self._stream.unsent or self.outbox.earlier)
 
     @property
     def can_send(self) -> bool:
         """Whether the first request that waits may go now."""
-        if not self._stream.unsent or self._status is None or any(self._earlier):
+        if not self._stream.unsent or self._status is None or any(self.outbox.earlier):
             return False
         if self.forwarding is not None and self._is_held():
             return False
         barrier = self._stream.unsent[0].barrier
-        return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self))
+        return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self.outbox))
 
     def _is_held(self) -> bool:
         """Whether requests wait, because the shard is about to fail over or is failing back."""
@@ -125,33 +104,15 @@ class Coordinator:
             return False
         return self.forwarding.has_failed_over or (len(self.shard.members) == 1 and not self._status.can_lead)
 
-    def lacks(self, serial: int) -> bool:
-        """Whether the leader has not yet confirmed an overwrite up to that one."""
-        return bool(self._blind) and self._blind[0].barrier <= serial
-
-    def _recover(self) -> list[Stream]:
-        streams: dict[int, Stream] = {}
-        if self._outbox is None:
-            return []
-        number = self._outbox.first
-        while number <= self._outbox.last:
-            records = self._outbox.read(number, 1 << 20)
-            number = max(number + len(records), self._outbox.first)  # behind a damaged record, which was reported
-            for origin, requests in map(unpack, records):
-                stream = streams.setdefault(origin, Stream(self._around, self.shard.name, origin, lambda *_: None))
-                for own, kind, level, protocol, payload, since, timestamp in requests:
-                    stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
-        return list(streams.values())
-
     # ---- requests
 
     def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
         """`token`: that of its key, or -1 if it has several. Similar requests of one turn are sent as one."""
         if is_write and self.forwarding is not None and self.forwarding.take_write(asker, command, level, protocol):
             return
-        if level == AT_ANY and token >= 0 and (
-            self._take_blind([asker], [command], [token]) if is_write else self._answer(asker, command, token, protocol)
-        ):
+        if level == AT_ANY and token >= 0 and is_write and self._take_blind([asker], [command], [token]):
+            return
+        if level == AT_ANY and token >= 0 and not is_write and self.outbox.answer(asker, command, token, protocol):
             return
         self._queue(asker, command, is_write, level, protocol)
 
@@ -206,80 +167,25 @@ class Coordinator:
         self._stream.unsent.append(pending)
 
     def _take_blind(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
-        run, room = self._run, OUTBOX_WRITES_MOST - self._blind_writes
-        if self._stream.unsent or room <= 0 or self._blind_bytes >= OUTBOX_BYTES_MOST:
+        if self._stream.unsent:
             return 0
-        if run is None and (self._status is None or self._status.is_full or self._earlier or self._is_sole_elsewhere):
-            return 0
-        if run is None and self._is_held():
-            return 0
-        timestamp = self._leader_time_us() if run is None else run.timestamp
-        each = map(self._commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
-        found: list[Any] = list(takewhile(bool, each))
-        if not found:
-            return 0
-        if run is None:
-            self._outboxes.serial += 1
-            run = self._run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=self._since, timestamp=timestamp)
-            run.barrier = self._outboxes.serial
-            self._stream.take(run)
-            self._blind.append(run)
-        assert run.tokens is not None
-        taken, writes = len(found), list(chain.from_iterable(found))
-        size_bytes = sum(map(len, commands[:taken]))
-        run.payload += writes
-        run.askers += askers[:taken]
-        run.tokens.update(zip(tokens, found, strict=False))
-        self._outboxes.tokens.update(zip(tokens[:taken], repeat(run)))
-        run.size_bytes += size_bytes
-        self._blind_bytes += size_bytes
-        self._blind_writes += len(writes)
-        return taken
-
-    def _leader_time_us(self) -> int:
-        """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
-        if self.leader == self._around.me:
-            return self._host.wall_us()
-        offset_us = self._around.peers.offset_us(self.leader)
-        return 0 if offset_us is None else self._host.monotonic_us() + offset_us
-
-    def _uncertainty_us(self, timestamp: int) -> int:
-        """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
-        past, so a replica that is in sync knows exactly which writes had ended."""
-        if self.leader == self._around.me:
-            return 0
-        lowest_us = self._host.monotonic_us() + self._around.peers.lowest_offset_us(self.leader)
-        bounds = lowest_us, self._around.applied_us.get(self.shard.name, 0)
-        return timestamp - max((one for one in bounds if 0 < one <= timestamp), default=timestamp)
-
-    def _answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
-        """From the outbox. A later write of the key that was answered would have confirmed the overwrite first."""
-        newest = self._outboxes.tokens.get(token)
-        if newest is None or newest.tokens is None or not self.leader:
-            return False
-        write: Write = newest.tokens[token][-1]
-        reply = self._commands.answer(command, write, protocol, self._leader_time_us() // 1000)
-        if reply is not None:
-            self._host.reply(asker, reply)
-        return reply is not None
+        if self.outbox.run is None:
+            is_open = self._status is not None and not (self._status.is_full or self.outbox.earlier)
+            if not is_open or self._is_sole_elsewhere or self._is_held():
+                return 0
+        return self.outbox.take(askers, commands, tokens, self._since)
 
     def flush(self) -> None:
         """Sends what has come in this turn."""
-        stream, fresh = self._stream, [] if self._run is None else [self._run]
+        stream, outbox = self._stream, self.outbox
         if self.forwarding is not None and self.forwarding.has_failed_over and self._status is not None:
             for pending in self.forwarding.fail_back():
                 stream.take(pending)
                 stream.is_due = True
-        if not (fresh or stream.unsent or stream.is_due or self._earlier):
+        if not (outbox.run or stream.unsent or stream.is_due or outbox.earlier):
             return
-        self._run = self._shape = None
-        if fresh:
-            self._log_outbox(fresh[0])
-        while self._earlier and not self._earlier[0]:
-            del self._earlier[0]
-        if self._earlier:
-            self._earlier[0].aim(self._stream.leader, self._stream.term)
-            self._earlier[0].send([])
+        self._shape, fresh = None, outbox.log()
+        outbox.send_earlier()
         while self._status is not None and self.can_send:
             pending = stream.unsent.popleft()
             if pending.level == AT_ANY or _can_commit(self._status, pending.level):
@@ -298,8 +204,7 @@ class Coordinator:
         unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
         if not (has_no_data or self._around.limits.reads_remote):
             return
-        runs = chain(self._blind, *(stream.sent.values() for stream in self._earlier))
-        held = {key for run in runs for write in run.payload for key in write[2]}
+        held = {key for run in self.outbox.runs() for write in run.payload for key in write[2]}
         being_read: set[bytes] = set()
         for pending in self._stream.sent.values():  # the next leader gets these again
             (being_read if pending.kind == READ else held).update(forwarding.keys_of(pending))
@@ -325,23 +230,6 @@ class Coordinator:
             del stream.sent[pending.number]
             stream.unsent.appendleft(replace(pending, number=0))
 
-    def _log_outbox(self, run: Pending) -> None:
-        assert self._outbox is not None
-        if self.leader:  # no earlier than the last of them has come
-            run.timestamp = max(run.timestamp, self._leader_time_us())
-            run.protocol = self._uncertainty_us(run.timestamp)
-        try:
-            self._outbox.append([pack((self._stream.origin, [run.request()]))])
-        except OSError as failure:  # they are answered when the leader has them
-            log.error("shard %s: the outbox cannot be written: %s", self.shard.name, failure.strerror)
-            return
-        self._logged.append(run)
-
-    def acknowledge(self) -> None:
-        """To be called when the turn's frames are sent, so that an overwrite leaves before its client's next write."""
-        while self._logged:
-            self._reply_all(self._logged.pop(0), self._commands.ok)
-
     def _reply_all(self, pending: Pending, reply: bytes) -> None:
         if pending.then is not None:
             pending.then(reply, self._after)
@@ -351,7 +239,7 @@ class Coordinator:
             give(asker, reply)
 
     def on_replies(self, sender: str, message: Replies) -> None:
-        for stream in (self._stream, *self._earlier):
+        for stream in (self._stream, *self.outbox.earlier):
             if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
                 self._since = message.commit
                 self._unmerged_at = sender if message.is_early else self._unmerged_at
@@ -362,11 +250,9 @@ class Coordinator:
                     self.last_written = max(tuple(message.after), tuple(self.last_written) if is_same_log else ())
                 stream.on_replies(message)
                 self._after = ()
-        if self._blind:
-            self._drop_confirmed()
 
     def on_held(self, sender: str, message: Held) -> None:
-        for stream in (self._stream, *self._earlier):
+        for stream in (self._stream, *self.outbox.earlier):
             if stream.origin == message.origin and message.interrupted:  # that leader has stepped down by now
                 for pending in stream.suspects(message):
                     self._give_up(pending, "outcome_unknown")
@@ -375,23 +261,13 @@ class Coordinator:
 
     def _done(self, pending: Pending, reply: bytes | None) -> None:
         if pending.tokens is not None:
-            self._reply_all(pending, self._commands.ok)
-            tokens = self._outboxes.tokens
-            for token in pending.tokens:
-                if tokens.get(token) is pending:
-                    del tokens[token]
+            self.outbox.confirm(pending)
         elif reply is None or len(pending.askers) <= 1:
             self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
         else:
             askers, pending.askers, give = pending.askers, [], self._host.reply
             for asker, own in zip(askers, unpack(reply), strict=True):
                 give(asker, own)
-
-    def _drop_confirmed(self) -> None:
-        blind, sent = self._blind, self._stream.sent
-        while blind and blind[0].number not in sent:
-            self._blind_bytes -= blind[0].size_bytes
-            self._blind_writes -= len(blind.popleft().payload)
 
     # ---- the leader
 
@@ -439,8 +315,8 @@ class Coordinator:
         stream, now_ms, self._shape = self._stream, self._around.now_ms, None
         if self.forwarding is not None:
             self.forwarding.tick()
-        for one in (stream, *self._earlier[:1]):
-            one.tick()
+        stream.tick()
+        self.outbox.tick()
         self.given_up.forget(now_ms - self._around.limits.timeout_ms)
         expired = []
         for pending in stream.sent.values():
@@ -452,21 +328,6 @@ class Coordinator:
             self._give_up(pending)
         while stream.unsent and stream.unsent[0].deadline_ms <= now_ms:
             self._refuse(stream.unsent.popleft())
-        if now_ms > self._trimmed_ms + self._around.heartbeat_ms:
-            self._trim_outbox()
-
-    def _trim_outbox(self) -> None:
-        """A record is confirmed when its last request is."""
-        if self._outbox is None or self._outbox.last < self._outbox.first or self._earlier:
-            return
-        self._trimmed_ms = self._around.now_ms
-        try:
-            if not self._blind:
-                self._outbox.reset(self._outbox.last)
-            else:  # each record has a request, so those before the last `len(blind)` are confirmed
-                self._outbox.trim(self._outbox.last - len(self._blind), 0, 1 << 62)
-        except OSError as failure:
-            log.error("shard %s: the outbox cannot be trimmed: %s", self.shard.name, failure.strerror)
 
     def _refuse_if_hopeless(self) -> None:
         assert self._leaderless_ms is not None
@@ -490,7 +351,7 @@ class Coordinator:
         self._stream.aim("", 0)
         if self.forwarding is not None:
             self.forwarding.close()
-        self._trim_outbox()
+        self.outbox.trim()
         for pending in [one for one in self._stream.sent.values() if one.kind != BLIND]:
             self._give_up(pending)
         while self._stream.unsent:

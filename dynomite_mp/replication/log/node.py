@@ -287,7 +287,7 @@ class LogNode:
         if around.outgoing or around.bulk.queues:
             self._send_all()
         for coordinator in self.coordinators:
-            coordinator.acknowledge()
+            coordinator.outbox.acknowledge()
 
     def _can_send_more(self) -> bool:
         return any(map(CAN_SEND, self._all))
@@ -298,7 +298,7 @@ class LogNode:
         self._beat_ms = around.now_ms
         statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
         times = self._boot, host.monotonic_us(), host.wall_us()
-        outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox_since) is not None}
+        outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox.since) is not None}
         around.outboxes = outboxes
         for member, peer in peers.all.items():
             heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION, outboxes)

@@ -6,10 +6,10 @@ from dynomite_mp.replication.log.stream import Pending
 from dynomite_mp.replication.log.surroundings import Surroundings
 
 
-class OutboxOwner(Protocol):
+class ShardOutbox(Protocol):
     @property
     def leader(self) -> str: ...
-    def lacks(self, serial: int) -> bool: ...
+    def has_unconfirmed(self, serial: int) -> bool: ...
 
 
 class Outboxes:
@@ -19,18 +19,18 @@ class Outboxes:
         self.tokens: dict[int, Pending] = {}
         """The newest one of each token. A read of such a key must not go to a replica directly."""
         self.serial = 0
-        self.coordinators: list[OutboxOwner] = []
+        self.shards: list[ShardOutbox] = []
 
     def is_confirmed(self, serial: int) -> bool:
         """Whether the leaders have every overwrite up to that one."""
-        return not any(one.lacks(serial) for one in self.coordinators)
+        return not any(one.has_unconfirmed(serial) for one in self.shards)
 
-    def has_earlier(self, serial: int, asking: OutboxOwner) -> bool:
+    def has_earlier(self, serial: int, asking: ShardOutbox) -> bool:
         """Whether another shard still waits for an overwrite that was acknowledged before a request came.
 
         Programs store a job's data and then push its id, so whoever pops the id must find the data.
         """
-        return any(one is not asking and one.leader and one.lacks(serial) for one in self.coordinators)
+        return any(one is not asking and one.leader and one.has_unconfirmed(serial) for one in self.shards)
 
 
 class OutboxHistory:

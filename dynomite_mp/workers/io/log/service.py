@@ -361,7 +361,7 @@ class LogService:
     def rows(self) -> tuple[ReplicaRow, ...]:
         evicts = any(replica.copy.datastore.evicts for replica in self.node.replicas.values())
         self._log_path.sample_mask = SAMPLED_READS - 1 if evicts else 2**64 - 1
-        self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox_writes for one in self.node.coordinators))
+        self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox.writes for one in self.node.coordinators))
         self._on_readable(all(self._readable.values()))
         for member, links in self._peers.items():
             for link in links if member not in self.node.peers.hears_directly else ():

@@ -1,0 +1,209 @@
+"""A coordinator's outbox: the blind overwrites that it has acknowledged, and that no leader has confirmed yet.
+
+    take --> the run of this turn --> log: appended to a file, and sent in the coordinator's Stream --> acknowledge
+
+A process that starts sends what its predecessors have left in the file, before any request of its own.
+
+Invariants:
+- an overwrite is in the file and on its way to the leader before its client gets the reply;
+- its timestamp and the uncertainty bound the leader's clock at that reply; see history.Acknowledgement.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Iterator
+from itertools import chain, repeat, takewhile
+from typing import Any, Final
+
+from dynomite_mp.protocol.log.entries import Write, pack, unpack
+from dynomite_mp.protocol.log.messages import AT_ANY, BLIND
+from dynomite_mp.replication.log.outboxes import Outboxes
+from dynomite_mp.replication.log.ports import Records
+from dynomite_mp.replication.log.stream import Pending, Stream
+from dynomite_mp.replication.log.surroundings import Surroundings
+
+log = logging.getLogger("dynomite_mp.io")
+
+WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
+BYTES_MOST: Final = 16 << 20
+
+
+class Outbox:
+    """That of another datacenter's shard has no `records`, and stays empty."""
+
+    def __init__(
+        self, around: Surroundings, shard: str, stream: Stream, outboxes: Outboxes, records: Records | None
+    ) -> None:
+        self._around = around
+        self._host = around.host
+        self._shard = shard
+        self._stream = stream
+        self._outboxes = outboxes
+        self._records = records
+        self.earlier = self._recover()
+        """The streams of earlier processes, which go first."""
+        self.run: Pending | None = None
+        """The overwrites of this turn."""
+        self._logged: list[Pending] = []  # runs whose clients are about to get their replies
+        self._unconfirmed: deque[Pending] = deque()  # oldest first
+        self._size_bytes = self._writes = 0
+        self._trimmed_ms = 0.0
+        outboxes.shards.append(self)
+
+    def _recover(self) -> list[Stream]:
+        streams: dict[int, Stream] = {}
+        if self._records is None:
+            return []
+        number = self._records.first
+        while number <= self._records.last:
+            records = self._records.read(number, 1 << 20)
+            number = max(number + len(records), self._records.first)  # behind a damaged record, which was reported
+            for origin, requests in map(unpack, records):
+                stream = streams.setdefault(origin, Stream(self._around, self._shard, origin, lambda *_: None))
+                for own, kind, level, protocol, payload, since, timestamp in requests:
+                    stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
+        return list(streams.values())
+
+    # ---- what it holds
+
+    @property
+    def leader(self) -> str:
+        return self._stream.leader
+
+    @property
+    def writes(self) -> int:
+        return self._writes + sum(map(len, self.earlier))
+
+    @property
+    def since(self) -> int | None:
+        """The entry that the oldest overwrite came after."""
+        return next((run.since for run in self.runs()), None)
+
+    def runs(self) -> Iterator[Pending]:
+        return chain(*(stream.sent.values() for stream in self.earlier), self._unconfirmed)
+
+    def has_unconfirmed(self, serial: int) -> bool:
+        """Return whether the leader has not yet confirmed an overwrite up to that one."""
+        return bool(self._unconfirmed) and self._unconfirmed[0].barrier <= serial
+
+    def answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
+        """Answer a read if it can. A later write of the key that was answered would have confirmed the overwrite."""
+        newest = self._outboxes.tokens.get(token)
+        if newest is None or newest.tokens is None or not self.leader:
+            return False
+        write: Write = newest.tokens[token][-1]
+        reply = self._host.commands.answer(command, write, protocol, self._leader_time_us() // 1000)
+        if reply is not None:
+            self._host.reply(asker, reply)
+        return reply is not None
+
+    # ---- a turn
+
+    def take(self, askers: list[Any], commands: list[bytes], tokens: list[int], since: int) -> int:
+        """Take the first commands while they are blind overwrites, and return their number."""
+        run, room = self.run, WRITES_MOST - self._writes
+        if room <= 0 or self._size_bytes >= BYTES_MOST:
+            return 0
+        timestamp = self._leader_time_us() if run is None else run.timestamp
+        each = map(self._host.commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
+        found: list[Any] = list(takewhile(bool, each))
+        if not found:
+            return 0
+        if run is None:
+            self._outboxes.serial += 1
+            run = self.run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=since, timestamp=timestamp)
+            run.barrier = self._outboxes.serial
+            self._stream.take(run)
+            self._unconfirmed.append(run)
+        assert run.tokens is not None
+        taken, writes = len(found), list(chain.from_iterable(found))
+        size_bytes = sum(map(len, commands[:taken]))
+        run.payload += writes
+        run.askers += askers[:taken]
+        run.tokens.update(zip(tokens, found, strict=False))
+        self._outboxes.tokens.update(zip(tokens[:taken], repeat(run)))
+        run.size_bytes += size_bytes
+        self._size_bytes += size_bytes
+        self._writes += len(writes)
+        return taken
+
+    def log(self) -> list[Pending]:
+        """End the run of this turn, and return what the stream has to send."""
+        run, self.run = self.run, None
+        if run is None:
+            return []
+        assert self._records is not None
+        if self.leader:  # no earlier than the last of them has come
+            run.timestamp = max(run.timestamp, self._leader_time_us())
+            run.protocol = self._uncertainty_us(run.timestamp)
+        try:
+            self._records.append([pack((self._stream.origin, [run.request()]))])
+            self._logged.append(run)
+        except OSError as failure:  # they are answered when the leader has them
+            log.error("shard %s: the outbox cannot be written: %s", self._shard, failure.strerror)
+        return [run]
+
+    def send_earlier(self) -> None:
+        while self.earlier and not self.earlier[0]:
+            del self.earlier[0]
+        if self.earlier:
+            self.earlier[0].aim(self._stream.leader, self._stream.term)
+            self.earlier[0].send([])
+
+    def acknowledge(self) -> None:
+        """To be called when the turn's frames are sent, so that an overwrite leaves before its client's next write."""
+        while self._logged:
+            self._reply(self._logged.pop(0))
+
+    def _reply(self, run: Pending) -> None:
+        askers, run.askers, give, ok = run.askers, [], self._host.reply, self._host.commands.ok
+        for asker in askers:
+            give(asker, ok)
+
+    def _leader_time_us(self) -> int:
+        """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
+        if self.leader == self._around.me:
+            return self._host.wall_us()
+        offset_us = self._around.peers.offset_us(self.leader)
+        return 0 if offset_us is None else self._host.monotonic_us() + offset_us
+
+    def _uncertainty_us(self, timestamp: int) -> int:
+        """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
+        past, so a replica that is in sync knows exactly which writes had ended."""
+        if self.leader == self._around.me:
+            return 0
+        lowest_us = self._host.monotonic_us() + self._around.peers.lowest_offset_us(self.leader)
+        bounds = lowest_us, self._around.applied_us.get(self._shard, 0)
+        return timestamp - max((one for one in bounds if 0 < one <= timestamp), default=timestamp)
+
+    # ---- confirmations
+
+    def confirm(self, run: Pending) -> None:
+        """Take a run that the stream no longer has."""
+        self._reply(run)
+        tokens, unconfirmed = self._outboxes.tokens, self._unconfirmed
+        for token in run.tokens or ():
+            if tokens.get(token) is run:
+                del tokens[token]
+        while unconfirmed and unconfirmed[0].number not in self._stream.sent:
+            self._size_bytes -= unconfirmed[0].size_bytes
+            self._writes -= len(unconfirmed.popleft().payload)
+
+    def tick(self) -> None:
+        if self.earlier:
+            self.earlier[0].tick()
+        if self._around.now_ms > self._trimmed_ms + self._around.heartbeat_ms:
+            self.trim()
+
+    def trim(self) -> None:
+        """A record is confirmed when its last request is."""
+        if self._records is None or self._records.last < self._records.first or self.earlier:
+            return
+        self._trimmed_ms = self._around.now_ms
+        try:
+            if not self._unconfirmed:
+                self._records.reset(self._records.last)
+            else:  # each record has one run, so all but the last so many are confirmed
+                self._records.trim(self._records.last - len(self._unconfirmed), 0, 1 << 62)
+        except OSError as failure:
+            log.error("shard %s: the outbox cannot be trimmed: %s", self._shard, failure.strerror)
