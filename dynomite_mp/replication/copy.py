@@ -16,6 +16,7 @@ Invariants:
   the source adds to the scan's last page;
 - values depend only on the entries before them. If an election drops some of those, their keys become dirty, so a scan
   outlasts elections;
+- a read that blocks the leader's datastore ends in time. Otherwise each successor would be asked, and be replaced too;
 - a copy lacks the keys that have expired by the source's clock. So that clock counts like one of the receiver's own.
 """
 
@@ -317,6 +318,7 @@ class Source:
         self._copy = copy
         self.fetches: dict[str, Fetch] = {}
         self._reading = 0
+        self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
         self._retained: dict[str, tuple[int, float]] = {}  # an entry, and when it was asked for
@@ -329,6 +331,11 @@ class Source:
         self._retained = {reader: one for reader, one in self._retained.items() if one[1] >= oldest_ms}
         needed = (*(scan.keep_from for scan in self._scans.values()), *(seq for seq, _ in self._retained.values()))
         return min(needed, default=UNLIMITED)
+
+    @property
+    def patience_ms(self) -> float:
+        """How long the datastore may be silent in the running read, because a recent one has taken half as long."""
+        return 2 * self._slow_ms if self._reading else 0.0
 
     @property
     def has_wrong_clock(self) -> bool:
@@ -365,7 +372,9 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
-        around, self._reading = self._around, fetch.number
+        around, self._reading, began_ms = self._around, fetch.number, self._around.now_ms
+        if began_ms > self._slow_until_ms:
+            self._slow_ms = 0.0
 
         def send(part: Values) -> None:
             around.bulk.add(member, (self._name, VALUES), frame_of(around.me, [(self._name, part)]), around.now_ms)
@@ -375,6 +384,8 @@ class Source:
         elif values:
             around.send(member, self._name, values)
         self._reading, self._answered[member] = 0, fetch.number
+        if (took_ms := around.now_ms - began_ms) > self._slow_ms:
+            self._slow_ms, self._slow_until_ms = took_ms, around.now_ms + UNUSED_TIMEOUTS * took_ms
 
     def read(self, reader: str, fetch: Fetch, owns: Owns = None) -> Job[Values | None]:
         """Read at the end of the log. A scan lists only the keys that `owns` accepts.

@@ -517,7 +517,8 @@ class Replica:
     def _set_can_lead(self) -> None:
         now_ms, limits = self._around.now_ms, self._around.limits
         since_ms = max(self._job_ms, self._around.busy_until_ms)
-        is_stalled = self._job is not None and now_ms > since_ms + BUSY_SHARE * limits.timeout_ms
+        patience_ms = max(BUSY_SHARE * limits.timeout_ms, self.source.patience_ms)
+        is_stalled = self._job is not None and now_ms > since_ms + patience_ms
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
         is_chosen = self.copy.ballot.decision.leader == self._around.me or isinstance(self.role, Leader)
         can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)

@@ -196,3 +196,29 @@ def test_keys_that_one_replica_has_evicted_stay_at_the_others(is_leader):
     world.run(3)
     settle(world)
     assert [stored(one, "k7") for one in world.machines.values()] == [b"7"] * 3
+
+
+@pytest.mark.parametrize("read_s", [4, 14])
+def test_a_reload_ends_although_reading_the_value_takes_longer_than_a_leader_may_be_busy(read_s):
+    world, reads = started(), []
+    leader, _, victim = leader_first(world)
+    assert (ask(leader, "RPUSH", "huge", "a"), ask(leader, "PEXPIRE", "huge", 2000)) == (1, 1)
+    end = FAULTS["kill"](world, victim)
+    assert ask(leader, "PERSIST", "huge") == 1
+    world.run(3)
+
+    def read_slowly(machine, serve):
+        def served(shard, connection, exchange):
+            if b"DUMP\r\n$4\r\nhuge" not in exchange.payload:
+                return serve(shard, connection, exchange)
+            reads.append(machine)
+            return world.at(read_s * 1_000_000, serve, shard, connection, exchange)
+
+        machine._serve = served
+
+    for machine in world.machines.values():
+        read_slowly(machine, machine._serve)
+    end()
+    assert world.run(5 * read_s, lambda: stored(victim, "huge"))
+    settle(world)
+    assert 0 < len(reads) <= 3 and differences(world) == []
