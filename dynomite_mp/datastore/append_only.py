@@ -3,11 +3,14 @@
     finding                                     with replicas                  without
     a torn or zeroed tail                       cut it off                     cut it off
     damage within the newest file               cut from the damage on         refuse to start
-    damage in another file, or in the manifest  move all files away            refuse to start
+    a torn or damaged earlier file of commands  the same, and the later files  refuse to start
+    damage in the base file or in the manifest  move all files away            refuse to start
     an unreadable sector                        move all files away            refuse to start
 
 The server cuts a torn tail too, but only back to the last complete command. A MULTI then stays open in the file, and
 the next EXEC that is appended executes half a transaction at the following start.
+
+A rewrite begins a new file before the earlier one is synced, so a power failure can tear that one too.
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -50,11 +53,13 @@ def check(directory: Path, *, has_replicas: bool) -> None:
             return
         if unreadable := next((path for path in files if not checked_files.is_readable(path)), None):
             raise Damaged(f"{unreadable} has an unreadable sector")
-        *sealed, newest = files
-        for path in sealed:
-            if _scan(path, has_replicas)[0] < path.stat().st_size:
-                raise Damaged(f"{path} is damaged")
-        end, is_damaged = _scan(newest, has_replicas)
+        while True:
+            newest = files.pop(0)  # of those that stay
+            end, is_damaged = _scan(newest, has_replicas)
+            if not files or end < newest.stat().st_size:
+                break
+        if files and not (has_replicas and ".incr." in newest.name):
+            raise Damaged(f"{newest} is damaged")
     except Damaged as damage:
         if not has_replicas:
             hint = f"restore {directory} from a backup, or move it away to start empty"
@@ -66,8 +71,11 @@ def check(directory: Path, *, has_replicas: bool) -> None:
             f"{newest} is damaged behind byte {end}, and no other node has its keys",
             f"restore a backup, or copy the file and give up the later writes with: truncate -s {end} {newest}",
         )
+    for later in reversed(files):  # these go first, so that a kill leaves no gap between two files
+        if later.stat().st_size:
+            _cut(later, 0, directory.parent, f"follows the damage in {newest.name}")
     if end < newest.stat().st_size:
-        _cut(newest, end, directory.parent, is_damaged=is_damaged)
+        _cut(newest, end, directory.parent, "is damaged" if is_damaged else "")
 
 
 def move_away(directory: Path, why: str) -> None:
@@ -77,19 +85,20 @@ def move_away(directory: Path, why: str) -> None:
         log.error("%s. The datastore starts empty, and the other replicas fill it. Its files are kept in %s", why, kept)
 
 
-def _cut(path: Path, end: int, data_dir: Path, *, is_damaged: bool) -> None:
+def _cut(path: Path, end: int, data_dir: Path, damage: str) -> None:
+    """Without `damage`, the bytes are an incomplete write."""
     size_bytes = path.stat().st_size - end
     try:
         where = f"They are kept in {checked_files.keep_tail(path, end, data_dir)}"
     except OSError as failure:  # a full disk tears the tail, and must not keep the node from serving reads
-        if is_damaged:
+        if damage:
             raise
         where = f"They cannot be kept: {failure.strerror}"
     with path.open("r+b") as file:
         file.truncate(end)
         os.fsync(file.fileno())
-    what = "is damaged" if is_damaged else "ends with an incomplete write"
-    level = logging.ERROR if is_damaged else logging.WARNING
+    what = damage or "ends with an incomplete write"
+    level = logging.ERROR if damage else logging.WARNING
     log.log(level, "%s %s, so its last %d bytes are cut off. %s", path, what, size_bytes, where)
 
 

@@ -62,10 +62,17 @@ def test_a_first_start_that_was_killed_before_its_manifest_is_no_damage(folder):
     assert (folder / BASE).exists()
 
 
-def with_second_file(folder):
+@pytest.mark.parametrize("tail", [TRANSACTION[:-1], bytes(40), b"?" + TRANSACTION])
+def test_an_earlier_file_is_cut_together_with_the_later_one_if_replicas_have_the_rest(folder, tail):
     (folder / append_only.MANIFEST).write_text(f"{MANIFEST}file {SECOND} seq 2 type i\n")
     (folder / SECOND).write_bytes(WHOLE)
-    (folder / FIRST).write_bytes(WHOLE + TRANSACTION[:-1])
+    (folder / FIRST).write_bytes(WHOLE + tail)
+    with pytest.raises(StoreError, match="no other node has its keys"):
+        append_only.check(folder.parent, has_replicas=False)
+    assert not kept(folder)
+    append_only.check(folder.parent, has_replicas=True)
+    assert [(folder / name).read_bytes() for name in (BASE, FIRST, SECOND)] == [SNAPSHOT, WHOLE, b""]
+    assert [path.read_bytes() for path in kept(folder)] == [WHOLE, tail]
 
 
 def with_manifest(text):
@@ -76,7 +83,6 @@ HARMS = {
     "base": lambda folder: (folder / BASE).write_bytes(SNAPSHOT.replace(b"v", b"w")),
     "zeroed base": lambda folder: (folder / BASE).write_bytes(bytes(len(SNAPSHOT))),
     "missing file": lambda folder: (folder / FIRST).unlink(),
-    "earlier file": with_second_file,
     "missing manifest": lambda folder: (folder / append_only.MANIFEST).unlink(),
     "zeroed manifest": with_manifest("\0" * 80),
     "short manifest": with_manifest(MANIFEST.partition("\n")[0]),
