@@ -53,6 +53,9 @@ PAGE_BYTES: Final = 2 << 20
 NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
 LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
 LARGEST_BYTES: Final = 512 << 20
+TOO_LARGE: Final = (
+    b"ERR its DUMP has %d bytes; shorten it, or raise proto-max-bulk-len and client-query-buffer-limit of all replicas"
+)
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
 ELEMENTS: Final = {
@@ -125,7 +128,7 @@ class RedisStore:
         expiretime, largest, server, *trial = yield Exchange(b"".join(questions), len(questions))
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
         self._transactions.may_journal = not any(map(is_error, trial))
-        self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", largest) or LARGEST_BYTES
+        self._note_largest(largest)
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
@@ -133,6 +136,9 @@ class RedisStore:
         yield from self._transactions.note_counts()
         stored = yield from self._transactions.read_record()
         return stored and record_in(stored, self._owns)
+
+    def _note_largest(self, reply: bytes) -> None:
+        self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", reply) or LARGEST_BYTES
 
     def _read_policy(self) -> Job[None]:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
@@ -370,7 +376,12 @@ class RedisStore:
         if kind not in ELEMENTS or not (plain or is_error(dump)):
             if is_error(dump):
                 return [_unreadable(dump)]
-            return [request(b"RESTORE", key, deadline, plain or text_of(dump), b"REPLACE", b"ABSTTL")]
+            payload = plain or text_of(dump)
+            if len(payload) > self._largest_bytes:  # an operator may have raised the limit
+                self._note_largest(*(yield from self._transactions.one_by_one([(0, LARGEST)], 2)))
+            if len(payload) > self._largest_bytes:  # RESTORE would close the connection
+                return [_failing(TOO_LARGE % len(payload))]
+            return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
         write, read, options = ELEMENTS[kind]
         (reply,) = yield from self._transactions.one_by_one([(database, request(read, key, *options))], 2)
         if is_error(reply):
@@ -428,9 +439,13 @@ def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
 
 
 def _unreadable(error: bytes) -> bytes:
-    """Return a command that fails, in place of a value that cannot be read. The replica that gets it reports the key
+    return _failing(b"ERR the leader cannot read it: " + error[1:-2])
+
+
+def _failing(why: bytes) -> bytes:
+    """Return a command that fails, in place of a value that cannot be sent. The replica that gets it reports the key
     and asks again later, and the leader goes on serving."""
-    return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, b"ERR the leader cannot read it: " + error[1:-2])
+    return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, why)
 
 
 def _replaces(write: Write) -> bool:
