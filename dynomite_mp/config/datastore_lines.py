@@ -1,6 +1,7 @@
 """The lines of `datastore_config`, which the managed Valkey or Redis gets as if they stood in its redis.conf."""
 
 import shlex
+from collections.abc import Iterable
 from typing import Final
 
 from dynomite_mp.config.values import INVALID, InvalidValue
@@ -43,3 +44,8 @@ def arguments_of(line: str) -> list[str]:
     if name in SET_BY_NODE:
         raise InvalidValue(f"cannot set {name}", SET_BY_NODE[name])
     return [f"--{name}", *words[1:]]
+
+
+def value_of(lines: Iterable[str], name: str) -> str:
+    """Return the value that the lines give a setting, or an empty text. The last line counts, as in redis.conf."""
+    return {words[0]: " ".join(words[1:]) for words in map(arguments_of, lines)}.get(f"--{name}", "")

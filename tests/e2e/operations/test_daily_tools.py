@@ -3,6 +3,7 @@
 import hashlib
 import json
 import random
+import select
 import shutil
 import subprocess
 
@@ -14,6 +15,7 @@ from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, wait_for
 
 SLOW = b"local t = redis.call('time') repeat local n = redis.call('time') until (n[1]-t[1])*1e6 + n[2]-t[2] > 60000"
+LINES = ["slowlog-log-slower-than 50000", "hash-max-listpack-entries 77", "notify-keyspace-events Ex"]
 
 
 def with_slots(nodes):
@@ -28,7 +30,7 @@ def with_slots(nodes):
 def shared_stage():
     conf = {
         "hash": "redis_slot", "hash_tag": '"{}"', "cluster_mode": "slots", "datastore_maxmemory_bytes": "1gb",
-        "datastore_config": ["slowlog-log-slower-than 50000", "hash-max-listpack-entries 77"], "replication": "log",
+        "datastore_config": LINES, "replication": "log",
     }  # fmt: skip
     with running_stage(LAYOUTS["3x2"], prepare=with_slots, **conf) as made:
         yield made
@@ -47,6 +49,19 @@ def test_the_datastore_gets_its_lines_and_status_names_its_socket(stage):
         found = store.call("CONFIG", "GET", "hash-max-listpack-entries") + store.call("CONFIG", "GET", "maxmemory")
     assert found[1::2] == [b"77", b"%d" % 2**30]
     assert f"datastore socket {node.runtime_dir}/datastore.sock" in node.command("status", "-c", node.conf_path).stdout
+
+
+def test_the_lines_turn_on_keyspace_notifications(stage):
+    first, *_, last = stage.cluster.nodes
+    with last.connect(30) as subscriber:
+        subscriber.call("SUBSCRIBE", "__keyevent@0__:expired")
+
+        def has_message():
+            first.call("SET", "session", "", "PX", 50)
+            return select.select([subscriber.sock], [], [], 1)[0]
+
+        wait_for(has_message, 30)
+        assert subscriber.reply() == [b"message", b"__keyevent@0__:expired", b"session"]
 
 
 def test_the_slow_log_of_any_node_has_the_command_and_its_client(stage):

@@ -3,7 +3,7 @@
     CONFIG SET notify-keyspace-events --cluster_values--> every datastore --events--> its node --if leader--> channels
 
 A subscriber in the same datacenter therefore gets each event once, except during a change of leader. No node listens
-until a client has set the flags through a node.
+until its `datastore_config` has the flags, or a client has set them through a node.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import logging
 import re
 from typing import Final
 
+from dynomite_mp.config.datastore_lines import value_of
 from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
@@ -42,7 +43,12 @@ class KeyEvents:
         self._flags = ClusterValues(context, "key_events", self._apply)
         self._listener: asyncio.Task[None] | None = None
         self._has_begun = asyncio.Event()
-        self.tick = self._flags.tick
+        self._is_configured = bool(value_of(context.config.datastore_config, FLAGS.decode()))
+
+    def tick(self) -> None:
+        self._flags.tick()
+        if self._is_configured and self._context.conversations.is_first_worker:
+            self._start_listening()
 
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
         reply = await self._context.ask(session, *words)
@@ -54,6 +60,9 @@ class KeyEvents:
 
     def _apply(self, _name: bytes, flags: bytes) -> None:
         self._context.send(None, request(b"CONFIG", b"SET", FLAGS, flags))
+        self._start_listening()
+
+    def _start_listening(self) -> None:
         if self._listener is None and self._store is not None:
             self._listener = self._context.spawn(self._keep_listening(self._store))
 
@@ -71,7 +80,8 @@ class KeyEvents:
 
     async def _listen(self, store: DatastoreAddress) -> None:
         flags, ask = self._flags.values.get(FLAGS, b""), self._context.broadcasts.ask
-        asked = request(b"CONFIG", b"SET", FLAGS, flags) + request(b"PSUBSCRIBE", b"__key*@*__:*")
+        asked = request(b"CONFIG", b"SET", FLAGS, flags) if FLAGS in self._flags.names else b""
+        asked += request(b"PSUBSCRIBE", b"__key*@*__:*")
         async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
             self._has_begun.set()
             events = [one[2:] for one in said if one[0] == b"pmessage" and self._is_led(*one[2:])]
