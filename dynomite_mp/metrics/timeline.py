@@ -100,7 +100,8 @@ class Observer:
                 yield "sync", f"is in sync with shard {row.shard}"
             elif not is_current(row) and (row.role != "no datastore" or row.shard in self._opened):
                 self._behind |= {row.shard} if row.role in BEHIND else set()
-                if row.role in ROLES and (old is None or old.role != row.role or is_current(old)):
+                is_resting = row.role == "no datastore" and now.state == "STANDBY"  # that has its own event
+                if row.role in ROLES and not is_resting and (not old or old.role != row.role or is_current(old)):
                     yield ROLES[row.role][0], ROLES[row.role][1].format(row.shard)
         if now.unclean_elections > before.unclean_elections:
             yield "election", "has won an unclean election, so acknowledged writes may be lost"

@@ -86,3 +86,7 @@ def test_two_partitions_in_quick_succession_are_not_merged():
     found = merged({"A": first, "B": second})
     assert [(one["at_s"], one["seen_by"]) for one in found[::2]] == [(1, ["A"]), (6, ["B"])]
     assert [(one["at_s"], one["seen_by"]) for one in found[1::2]] == [(3, ["A"]), (8, ["B"])]
+
+
+def test_standby_is_not_reported_as_a_failure_of_the_datastore():
+    assert story(seen(state="NORMAL"), seen("no datastore", state="STANDBY")) == ["A is in the state STANDBY"]
