@@ -32,6 +32,14 @@ dyn_o_mite:
   # ports answer SENTINEL too. Default: none.
   #sentinel_listen: 127.0.0.1:26379
 
+  # Address at which clients reach sentinel_listen, for SENTINEL SENTINELS: host or host:port. Default: the host of
+  # client_advertise, and the port of sentinel_listen.
+  #sentinel_advertise: 203.0.113.1:26379
+
+  # Port at which clients reach tls_listen, on the host of client_advertise. Default: the port of tls_listen, or
+  # that of client_advertise if there is no listen.
+  #tls_advertise_port: 8103
+
   # Connections that may wait to be accepted, per listening socket.
   #backlog: 512
 

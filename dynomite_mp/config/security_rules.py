@@ -16,9 +16,11 @@ def conflicts(config: Config) -> dict[str, str]:
     found = {}
     if config.tls_client_auth is not ClientAuth.NO and config.tls_listen is None:
         found["tls_client_auth"] = "set tls_listen"
-    for key in ("sentinel_password", "sentinel_tls") if config.sentinel_listen is None else ():
+    for key in ("sentinel_password", "sentinel_tls", "sentinel_advertise") if config.sentinel_listen is None else ():
         if getattr(config, key) is not None:
             found[key] = "set sentinel_listen; at the client ports, Sentinel clients log in like any other"
+    if config.tls_advertise_port and config.tls_listen is None:
+        found["tls_advertise_port"] = "set tls_listen"
     if config.sentinel_tls and config.tls_listen is None:
         found.setdefault("sentinel_tls", "set tls_listen")
     if config.tls_client_user is not ClientUser.OFF:

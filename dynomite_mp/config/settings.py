@@ -134,6 +134,14 @@ class Config:
         "addresses", read.read_listen, None,
         "A port that answers only what a Redis Sentinel answers. It has its own password, sentinel_password. The client"
         " ports answer SENTINEL too.", default_doc="none", example="127.0.0.1:26379")
+    sentinel_advertise: Address | None = setting(
+        "addresses", read.read_advertise, None,
+        "Address at which clients reach sentinel_listen, for SENTINEL SENTINELS: host or host:port.",
+        default_doc="the host of client_advertise, and the port of sentinel_listen", example="203.0.113.1:26379")
+    tls_advertise_port: int | None = setting(
+        "addresses", read.read_port, None,
+        "Port at which clients reach tls_listen, on the host of client_advertise.",
+        default_doc="the port of tls_listen, or that of client_advertise if there is no listen", example="8103")
     backlog: int = c_number(
         "addresses", "512", "Connections that may wait to be accepted, per listening socket.")
 

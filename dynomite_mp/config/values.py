@@ -355,6 +355,13 @@ def read_advertise(text: str) -> Address:
     return Address(*split_port(text, LISTEN_FORMAT, LISTEN_PORT))
 
 
+def read_port(text: str) -> int:
+    port = digits(text, 65535)
+    if not port:
+        raise InvalidValue(INVALID, "write a port from 1 to 65535")
+    return port
+
+
 def read_server(text: str) -> Server:
     """`hostname:port:weight [name]` or `/path:weight [name]`."""
     place, _, name = text.partition(" ")

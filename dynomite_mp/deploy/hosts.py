@@ -34,6 +34,7 @@ SECRET_NAMES: Final = {
     "cluster_key_file": "cluster.key", "admin_token_file": "admin.token", "requirepass_file": "password",
 }  # fmt: skip
 FROM_HOST_LIST: Final = frozenset({"datacenter", "rack", "tokens", "dyn_listen", "advertise", "dyn_seeds", "join"})
+BEHIND_NAT: Final = frozenset({"client_advertise", "sentinel_advertise", "tls_advertise_port"})
 RECOMMENDED: Final = {
     "data_dir": "/var/lib/dynomite-mp",
     "hash": "redis_slot",  # it can never change, and Redis Cluster clients need this one
@@ -170,7 +171,7 @@ def joining_files(entries: Sequence[str], directory: Path, given: Mapping[str, s
         if any(address.host == host.name for address in addresses):
             raise ConfigError(f"{host.name} has a configuration in {directory} already")
         model = next((member for member in members if member.get("datacenter") == host.datacenter), members[0])
-        shared = {key: value for key, value in model.items() if key not in {*FROM_HOST_LIST, "client_advertise"}}
+        shared = {key: value for key, value in model.items() if key not in FROM_HOST_LIST | BEHIND_NAT}
         listeners = {key: _moved(str(model[key]), model, host) if key in model else "" for key in LISTENERS}
         changed = {key: entries_of(key, value) or value for key, value in given.items()}
         merged = own_settings(host, None) | shared | listeners | changed | {"join": list(map(str, addresses))}

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import Address
 from dynomite_mp.enums import Consistency, NodeState
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.membership.gossip.record import is_wildcard
@@ -58,6 +59,8 @@ class Contact:
     port: int = 0
     tls_port: int = 0
     sentinel_port: int = 0
+    sentinel_host: str = ""
+    """Empty if it is `host`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -369,9 +372,10 @@ def own_contact(config: Config) -> Contact:
     host = told.host if told else config.listen.host if is_own_host else ""
     port = told.port if told and told.port else config.listen.port
     sentinel_port = config.sentinel_listen.port if config.sentinel_listen else 0
-    if not config.has_plain_listener:
-        return Contact(host, 0, port, sentinel_port)
-    return Contact(host, port, config.tls_listen.port if config.tls_listen else 0, sentinel_port)
+    sentinel = config.sentinel_advertise or Address("", 0)
+    tls_port = config.tls_listen.port if config.tls_listen else 0
+    port, tls_port = (port, tls_port) if config.has_plain_listener else (0, port)
+    return Contact(host, port, config.tls_advertise_port or tls_port, sentinel.port or sentinel_port, sentinel.host)
 
 
 def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:

@@ -133,11 +133,25 @@ def test_tls_with_a_separate_password(nodes, tmp_path):
         assert master.set("k", "v")
 
 
+def test_a_tls_port_beside_the_plain_one_is_named_as_advertised(nodes, tmp_path):
+    ca, node = Authority(tmp_path), nodes.make(client_advertise="node.example:7000", tls_advertise_port=7100)
+    node.conf |= ca.settings("node", node.host) | {"tls_listen": f"{node.host}:{TLS_PORT}"}
+    node.start()
+    with redis.Redis(node.host, TLS_PORT, ssl=True, ssl_ca_certs=str(ca.file)) as client:
+        wait_for(lambda: named_master_at_client_port(node) == [b"node.example", b"7000"], 30, "the plain port")
+        assert client.sentinel_master(SERVICE)["port"] == 7100
+
+
+def named_master_at_client_port(node):
+    return node.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
+
+
 def test_each_node_is_named_as_it_advertises_itself():
     def prepare_names(nodes):
         open_sentinel_ports(nodes)
         for number, node in enumerate(nodes):
             node.conf["client_advertise"] = f"node{number}.example:{7000 + number}"
+            node.conf["sentinel_advertise"] = f"sentinel{number}.example:{27000 + number}"
 
     with running_cluster({"dc1": {"r1": "oo"}}, prepare=prepare_names) as cluster:
 
@@ -148,6 +162,9 @@ def test_each_node_is_named_as_it_advertises_itself():
 
         expected = {("node0.example", "7000"), ("node1.example", "7001")}
         wait_for(lambda: all(named(node) == expected for node in cluster.nodes), 30, "both addresses at both nodes")
+        others = [fields(one) for node in cluster.nodes for one in ask(node, "SENTINEL", "SENTINELS", SERVICE)]
+        addresses = [(one["ip"], one["port"]) for one in others]
+        assert addresses == [("sentinel1.example", "27001"), ("sentinel0.example", "27000")]
         sources = [socket.inet_ntoa(socket.inet_aton(cluster.nodes[0].host)[:3] + bytes([n])) for n in range(100, 140)]
         chosen = [[named_master(node, source) for source in sources] for node in cluster.nodes]
         assert chosen[0] == chosen[1] and set(chosen[0]) == {"node0.example", "node1.example"}

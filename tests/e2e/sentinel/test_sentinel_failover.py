@@ -97,7 +97,7 @@ def test_a_master_learns_a_host_from_a_sentinel_that_has_no_link_to_it(stage, bl
         stage.cuts.heal()
 
 
-def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
+def test_a_partitioned_node_sends_its_sentinel_clients_and_refused_clients_away(stage, block):
     old, witness, _ = master_first(stage)
     seeker, stranger = block.take(), block.take()
     assert named_master(witness, seeker) == old.host
@@ -116,6 +116,8 @@ def test_a_partitioned_node_sends_only_its_sentinel_clients_away(stage, block):
             assert "NOQUORUM" in str(ask(old, "SENTINEL", "CKQUORUM", SERVICE))
             assert not passes(old, "ready") and not passes(old, "synced") and passes(old, "live")
             assert plain.call("PING") == b"PONG"
+            assert isinstance(plain.call("INCR", "n"), hiredis.ReplyError)
+            assert plain.at_eof(), "it may have asked a Sentinel through a proxy"
             wait_for(lambda: named_master(witness, seeker) not in (None, old.host), 60, "another master")
             wait_for(lambda: passes(witness, "ready"), 60, "the majority to be ready")
     wait_for(lambda: passes(old, "ready") and named_master(old), 60, "the node to serve again")

@@ -8,6 +8,7 @@ Invariants:
 - a reply names a node only after that node knows the client's host, because a partition may keep it from learning it;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
+- that node also closes any other client after refusing it, because a client may have asked from another address;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
 
@@ -42,6 +43,7 @@ TELL_SILENCES: Final = 2  # a node that is still reachable after that is not par
 THIRD_NODES: Final = 3
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 NO_MEMBER: Final = error_line("no_member")
+REFUSALS: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("state_forbids")}
 NAMES_MASTER: Final = frozenset({b"get-master-addr-by-name", b"master", b"masters"})
 HELP: Final = (
     "SENTINEL <subcommand> [<arg> ...]. Subcommands are:", "CKQUORUM <master-name>",
@@ -83,8 +85,7 @@ class SentinelHosts:
         return bool(self._asked_for_replicas_s)
 
     def includes(self, address: str, session: Session | None) -> bool:
-        """The project's own client needs the errors, which tell it that it may send a request to another rack."""
-        return _host_in(address) in self and not (session and OWN_LIBRARY in session.lib_name)
+        return _host_in(address) in self and not _is_own_client(session)
 
     def add_client(self, session: Session) -> None:
         self.add(_host_of(session))
@@ -195,6 +196,7 @@ class Sentinel:
         self._announced = Outlook()  # the last one that had a master
         self._has_master = False
         self._sweep: asyncio.Task[None] | None = None
+        self._refused: set[str] = set()  # the addresses of the clients that the next sweep closes
         self._with_name: dict[bytes, Answer] = {
             b"get-master-addr-by-name": self._address,
             b"master": self._master,
@@ -342,7 +344,8 @@ class Sentinel:
         found = []
         for peer in outlook.peers:
             host, port = self.address_of(session, peer)
-            port = peer.contact.sentinel_port if session.is_at_sentinel else port
+            if session.is_at_sentinel:
+                host, port = peer.contact.sentinel_host or host, peer.contact.sentinel_port
             if peer.member != outlook.me and port:
                 flags = "sentinel" if peer.is_reachable else "s_down,sentinel,disconnected"
                 found.append(self._instance(peer, (host, port), flags) | {"name": _run_id(peer.member)})
@@ -384,6 +387,8 @@ class Sentinel:
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error."""
+        if error in REFUSALS and self._hosts and self._must_close_clients and not _is_own_client(session):
+            self._refused.add(address)
         if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
         return error == NO_MEMBER or self._watch.is_blocked()
@@ -394,7 +399,7 @@ class Sentinel:
 
     def _sends_away(self, session: Session) -> bool:
         """Pub/Sub needs no quorum, so nothing else tells a client that knows other racks to use one for it."""
-        return self._is_in_minority and (OWN_LIBRARY in session.lib_name or self._is_cluster_client(session))
+        return self._is_in_minority and (_is_own_client(session) or self._is_cluster_client(session))
 
     @property
     def _is_in_minority(self) -> bool:
@@ -417,15 +422,17 @@ class Sentinel:
         """
         conversations = self._context.conversations
         while self._must_close_clients:
+            refused, self._refused = self._refused, set()
             for session in conversations.open_sessions():
                 is_subscriber = session.subscriptions and self._sends_away(session)
-                is_moved = is_subscriber or self._hosts.includes(session.address, session)
+                is_moved = is_subscriber or session.address in refused or self._hosts.includes(session.address, session)
                 if session.conn is None or session.is_at_sentinel or not is_moved:
                     continue
                 session.is_closing = True
                 if not self._blocked.dismiss(session):
                     conversations.follow(session.conn)
             await asyncio.sleep(SWEEP_S)
+        self._refused.clear()
 
 
 def _quorum(_session: Session, outlook: Outlook, _name: str) -> Reply:
@@ -433,6 +440,11 @@ def _quorum(_session: Session, outlook: Outlook, _name: str) -> Reply:
     if outlook.obstacle:
         return Error(f"NOQUORUM {usable} usable Sentinels. {outlook.obstacle.capitalize()}")
     return Status(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
+
+
+def _is_own_client(session: Session | None) -> bool:
+    """The project's own client needs the errors, which tell it that it may send a request to another rack."""
+    return session is not None and OWN_LIBRARY in session.lib_name
 
 
 def _run_id(member: str) -> str:
