@@ -39,7 +39,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 LOOK_S: Final = 0.08  # the worker's timer is a little slower
 RENEW_S: Final = 1.0  # for what the shards do not show, such as the addresses of peers
-ASK_AGAIN_S: Final = 5.0
+ASK_AGAIN_S: Final = 0.5  # until a node has answered, its address is a guess, which is wrong behind NAT
 REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too
 ELECTION_SILENCES: Final = 4  # as long as a coordinator holds requests for a leader
@@ -344,7 +344,8 @@ class ServiceWatch:
         elif self._looked_s >= self._asked_s.get(name, -math.inf) + ASK_AGAIN_S and self._can_ask():
             self._asked_s[name] = self._looked_s
             self._broadcasts.ask(place_of(member.node), "contact").add_done_callback(partial(self._on_contact, name))
-        assumed = Contact("", member.client_port if own.port else 0, member.tls_port, own.sentinel_port)
+        bound = self._sources.config().sentinel_listen
+        assumed = Contact("", member.client_port if own.port else 0, member.tls_port, bound.port if bound else 0)
         told = self._contacts.get(name, assumed)
         return replace(told, host=told.host or member.node.host)
 
