@@ -11,12 +11,12 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
-from typing import Any, Final
-
-import hiredis
+from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Applied, DatastoreTrouble, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.redis import elements
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
+from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
@@ -38,14 +38,14 @@ from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, 
 from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import plain_value
-from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_probes import Position
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
-ELEMENTS_AT_ONCE: Final = 1000
+KEYS_AT_ONCE: Final = 1000
 MEASURED_MOST: Final = 64
 PERSISTENT: Final = b":-1\r\n"
 MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
@@ -58,14 +58,6 @@ TOO_LARGE: Final = (
 )
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
-ELEMENTS: Final = {
-    b"+string\r\n": (b"SET", b"GET", ()),
-    b"+list\r\n": (b"RPUSH", b"LRANGE", (0, -1)),
-    b"+set\r\n": (b"SADD", b"SMEMBERS", ()),
-    b"+hash\r\n": (b"HSET", b"HGETALL", ()),
-    b"+zset\r\n": (b"ZADD", b"ZRANGE", (0, -1, b"WITHSCORES")),
-}
-"""By type: the command that writes a value element by element, and the one that reads it."""
 
 
 class RedisStore:
@@ -247,7 +239,7 @@ class RedisStore:
         page, sizes = yield from self._transactions.one_by_one(steps, 2)
         if is_error(page) or is_error(sizes):
             raise trouble(page if is_error(page) else sizes)
-        after, names = _parsed(page)
+        after, names = parsed(page)
         names = [named(database, key) for key in names] if database else names
         names = [name for name in names if not name.startswith(RESERVED)] if RESERVED in page else names
         keys = list(filter(self._owns, names))
@@ -259,11 +251,11 @@ class RedisStore:
     def positions(self) -> Job[list[str]]:
         cursor, found = b"0", []
         while True:
-            asked = request(b"SCAN", cursor, b"MATCH", RESERVED + b"*", b"COUNT", ELEMENTS_AT_ONCE)
+            asked = request(b"SCAN", cursor, b"MATCH", RESERVED + b"*", b"COUNT", KEYS_AT_ONCE)
             (page,) = yield from self._transactions.one_by_one([(0, asked)], 2)
             if is_error(page):
                 raise trouble(page)
-            cursor, keys = _parsed(page)
+            cursor, keys = parsed(page)
             found += [key.removeprefix(RESERVED).decode(errors="replace") for key in keys if key.startswith(RESERVED)]
             if cursor == b"0":
                 return found
@@ -300,7 +292,7 @@ class RedisStore:
     def functions(self) -> Job[list[Write]]:
         """As source code, which datastores of any version can load. One that refuses to list them has none to copy."""
         (reply,) = yield from self._transactions.one_by_one([(0, request(b"FUNCTION", b"LIST", b"WITHCODE"))], 2)
-        codes = () if is_error(reply) else (one[one.index(b"library_code") + 1] for one in _parsed(reply))
+        codes = () if is_error(reply) else (one[one.index(b"library_code") + 1] for one in parsed(reply))
         return [(MODIFY, 0, (FUNCTIONS,), request(b"FUNCTION", b"LOAD", b"REPLACE", code), b"", 0) for code in codes]
 
     def values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
@@ -371,28 +363,29 @@ class RedisStore:
         return writes + (yield from self._dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
-        """A value as ordinary commands. What those cannot express is restored from the oldest form that it has."""
+        """A value as ordinary commands. A stream or a hash with expiring fields is restored from the oldest form that
+        it has, unless that is too large."""
+
+        def ask(commands: Sequence[bytes]) -> Job[list[bytes]]:
+            return self._transactions.one_by_one([(database, command) for command in commands], 2)
+
         plain = None if is_error(dump) else plain_value(text_of(dump), keeps_counters=True)
-        if kind not in ELEMENTS or not (plain or is_error(dump)):
+        is_special = not (plain or is_error(dump))
+        if is_special or kind not in elements.TYPES:
             if is_error(dump):
                 return [_unreadable(dump)]
             payload = plain or text_of(dump)
             if len(payload) > self._largest_bytes:  # an operator may have raised the limit
-                self._note_largest(*(yield from self._transactions.one_by_one([(0, LARGEST)], 2)))
-            if len(payload) > self._largest_bytes:  # RESTORE would close the connection
+                self._note_largest(*(yield from ask([LARGEST])))
+            if len(payload) <= self._largest_bytes:  # otherwise RESTORE would close the connection
+                return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
+            if kind not in (elements.HASH, elements.STREAM):
                 return [_failing(TOO_LARGE % len(payload))]
-            return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
-        write, read, options = ELEMENTS[kind]
-        (reply,) = yield from self._transactions.one_by_one([(database, request(read, key, *options))], 2)
-        if is_error(reply):
-            return [_unreadable(reply)]
-        found = [] if reply in NULLS else [reply] if write == b"SET" else elements_of(reply)
-        elements = [text_of(one) for one in found]
-        if write == b"ZADD":
-            elements[::2], elements[1::2] = elements[1::2], elements[::2]
-        parts = (elements[at : at + ELEMENTS_AT_ONCE] for at in range(0, len(elements), ELEMENTS_AT_ONCE))
-        expiry = [request(b"PEXPIREAT", key, deadline)] if deadline else []
-        return [request(b"UNLINK", key), *(request(write, key, *part) for part in parts), *expiry]
+        try:
+            commands = yield from elements.commands_for(key, kind, ask, has_field_deadlines=is_special)
+        except elements.Unreadable as failure:
+            return [_unreadable(failure.args[0])]
+        return [request(b"UNLINK", key), *commands, *([request(b"PEXPIREAT", key, deadline)] if deadline else ())]
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         found: list[Write] = []
@@ -418,12 +411,6 @@ def _expiring(name: bytes, value: bytes, deadline: int) -> Write:
     if deadline < 0:  # it has expired since it was read
         return OVERWRITE, 0, (name,), request(b"UNLINK", name), b"", 0
     return OVERWRITE, 0, (name,), request(b"SET", name, value, b"PXAT", deadline), b"", deadline
-
-
-def _parsed(reply: bytes) -> Any:
-    reader = hiredis.Reader()
-    reader.feed(reply)
-    return reader.gets()
 
 
 def _number(before: bytes, text: bytes) -> int:
