@@ -1,12 +1,13 @@
 """Tells clusters apart, so that a command changes only the cluster that it was given.
 
 A cluster need not have a name, and nodes may know each other by different addresses. So two identities differ only if
-there is evidence: both have names or both have peer addresses, and they share none.
+there is evidence: both have names or both have peer addresses, and they share none. A configuration file with a name
+is also not for a node without one.
 """
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from dynomite_mp.backup.connection import Connection, is_error
@@ -20,6 +21,7 @@ from dynomite_mp.membership.gossip.record import is_wildcard
 class Identity:
     names: frozenset[str] = frozenset()
     addresses: frozenset[str] = frozenset()
+    needs_name: bool = False
 
     @classmethod
     def of(cls, names: Iterable[str], addresses: Iterable[str]) -> Self:
@@ -29,7 +31,7 @@ class Identity:
     @classmethod
     def of_config(cls, config: Config) -> Self:
         """A file without seeds may have only credentials, so its default address does not count."""
-        return cls.of(config.cluster_names, config.seed_addresses)
+        return replace(cls.of(config.cluster_names, config.seed_addresses), needs_name="" not in config.cluster_names)
 
     @classmethod
     def of_report(cls, report: Mapping[str, Any], reached_at: str = "") -> Self:
@@ -51,7 +53,8 @@ class Identity:
 
     def differs_from(self, other: "Identity") -> bool:
         pairs = (self.names, other.names), (self.addresses, other.addresses)
-        return any(own and theirs and own.isdisjoint(theirs) for own, theirs in pairs)
+        lacks_name = (self.needs_name and not other.names) or (other.needs_name and not self.names)
+        return lacks_name or any(own and theirs and own.isdisjoint(theirs) for own, theirs in pairs)
 
     def __str__(self) -> str:
         name = f"the cluster {min(self.names)!r}" if self.names else "the cluster"
@@ -61,7 +64,8 @@ class Identity:
 def check_configured(expected: Identity, found: Identity, admin: Address) -> None:
     """Refuse a node that only happens to listen where a configuration file says, such as on this machine."""
     if expected.differs_from(found):
+        unnamed = ", which has no name" * (expected.needs_name and not found.names)
         raise BackupError(
-            f"--conf is for {expected}, but the admin port {admin} belongs to {found}",
+            f"--conf is for {expected}, but the admin port {admin} belongs to {found}{unnamed}",
             "run the command on a machine of that cluster, or give the file of this node",
         )

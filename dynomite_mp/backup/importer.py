@@ -82,6 +82,8 @@ class Importer:
             self._loader.check_databases(database for one in sizes for database in one)
             identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
             self._compare_clocks()
+            if self._options.writes or not self._options.verifies:
+                self._refuse_stale_sources()
             if self._options.writes:
                 self._import(identity)
             elif not self._options.verifies:

@@ -21,6 +21,7 @@ from dynomite_mp.backup import values
 from dynomite_mp.backup.checkpoint import Checkpoint, default_work_dir
 from dynomite_mp.backup.compare import Comparison
 from dynomite_mp.backup.key_set import KeySet
+from dynomite_mp.backup.manifest import FILE_NAME, MANIFEST
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
 from dynomite_mp.backup.rehearsal import Rehearsal
@@ -444,10 +445,22 @@ def _refuse_base_file(path: Path) -> None:
                 )
 
 
+def _refuse_part_of_backup(path: Path) -> None:
+    """A backup has a file for each node of a rack, so one of them cannot replace a cluster's keys."""
+    files = [one for one in path.parent.glob("*.rdb.gz") if FILE_NAME.fullmatch(one.name)]
+    if path in files and len(files) > 1 and path.with_name(MANIFEST).exists():
+        raise BackupError(
+            f"{path} is one of the {len(files)} files of a backup, and has only a part of its keys",
+            f"run: dynomite-mp restore {path.parent.parent} {path.parent.name}",
+        )
+
+
 def import_file(path: Path, loader: Loader) -> Outcome:
     status = path.stat()
     if not path.is_file():
         raise BackupError(f"{path} is not a regular file", "an RDB file is read twice, so save it to disk first")
     _refuse_base_file(path.resolve())
+    if loader.options.replaces:
+        _refuse_part_of_backup(path.resolve())
     source = str(path.resolve()), status.st_size, status.st_mtime_ns
     return loader.run(source, lambda: [checked_file(path, loader.progress)])

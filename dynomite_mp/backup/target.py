@@ -180,7 +180,7 @@ class Target(ABC):
         if self._local_tag and entry.key and not entry.database and not tagged(entry.key, self._local_tag):
             self._progress.note(
                 "keys with an empty hash tag are written and deleted at only one node, and clients of the others do not"
-                " see that; set replicate_empty_tags at all nodes to replicate them"
+                " see that; a new cluster with replicate_empty_tags replicates them"
             )
 
     def _encode_all(self, entries: Iterable[tuple[RdbEntry, int]]) -> list[_Write]:

@@ -5,6 +5,7 @@ from typing import Any
 
 from dynomite_mp.backup.cluster import admin_document
 from dynomite_mp.backup.connection import Unavailable
+from dynomite_mp.backup.identity import Identity, check_configured
 from dynomite_mp.cli.console import fail
 from dynomite_mp.cli.transfer_options import access_of
 from dynomite_mp.enums import ExitCode
@@ -32,9 +33,18 @@ class AdminPorts:
 
     def get(self, index: int, path: str) -> Any:
         try:
-            return admin_document(self._access, self._admins[index], "GET", path)
+            document = admin_document(self._access, self._admins[index], "GET", path)
+            self._check_cluster(index)
+            return document
         except DynomiteError as error:
             raise AdminPortError(error) from None
+
+    def _check_cluster(self, index: int) -> None:
+        """Refuse the answer of another cluster than that of --conf."""
+        admin, expected = self._admins[index], self._access.expected
+        if expected != Identity():
+            found = Identity.of_report(admin_document(self._access, admin, "GET", "/backup/node"), admin.address.host)
+            check_configured(expected, found, admin.address)
 
     def first_answer(self, path: str) -> Any:
         """Try the nodes in turn. If none answers, raise the error of the first."""

@@ -25,7 +25,8 @@ def home() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print the homes as JSON.")
 def list_homes(conf: str | None, as_json: bool) -> None:
     """Print each rule with its current home."""
-    homes = request(load(conf), "GET", "/homes")["homes"]
+    cluster_name(config := load(conf))
+    homes = request(config, "GET", "/homes")["homes"]
     click.echo(json.dumps(homes) if as_json else "\n".join(f"{one['rule']}: {one['datacenter']}" for one in homes))
 
 

@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -383,7 +383,10 @@ def lock_of(conf: str | None, pid_file: str | None) -> tuple[Path, float]:
     if pid_file is not None:
         return Path(pid_file), drain_s
     name = reading.find(config)
-    lock = (Path(Slab.open(name).identity["data_dir"]) if name else NodePaths.of(config).data_dir) / LOCK_NAME
+    told = Slab.open(name).identity if name else {}
+    lock = Path(told.get("data_dir") or NodePaths.of(config).data_dir) / LOCK_NAME
+    if conf is not None and holder(lock) is not None:
+        refuse_other_cluster(conf, config.cluster_names, told)
     if conf is not None or holder(lock) is not None:
         return lock, drain_s
     nodes = [node for node in look(None, 0.0) if not node.is_stale]
@@ -393,6 +396,18 @@ def lock_of(conf: str | None, pid_file: str | None) -> tuple[Path, float]:
         names = "\n".join(f"  --conf {node.identity.get('conf') or '?'}  {node.name}" for node in nodes)
         fail(f"several nodes are running; say which:\n{names}", ExitCode.USAGE)
     return Path(str(nodes[0].identity["data_dir"])) / LOCK_NAME, UNKNOWN_DRAIN_S
+
+
+def refuse_other_cluster(conf: str, names: tuple[str, ...], told: Mapping[str, Any]) -> None:
+    """Files of two clusters may have the same addresses. The node's own file may have been given another name."""
+    own_file = told.get("conf") or ""
+    is_own_file = own_file and Path(own_file).resolve() == Path(conf).resolve()
+    if any(names) and set(names).isdisjoint(told.get("cluster_names", names)) and not is_own_file:
+        fail(
+            f"--conf is for the cluster {max(names)!r}, but the node at its address was started with "
+            f"{own_file or 'no file'}, and not with that cluster_name; give the file of that node",
+            ExitCode.FAILURE,
+        )
 
 
 def running_pid(lock: Path) -> int:

@@ -46,9 +46,10 @@ def recover(
     if restored:
         _mark_restored(config)
         return
+    name = cluster_name(config)
     if lost or elect:
         verb, nodes = ("lost", ",".join(lost)) if lost else ("elect", elect or "")
-        name, path = cluster_name(config), f"{verb}/{quote(nodes, safe=',:')}"
+        path = f"{verb}/{quote(nodes, safe=',:')}"
         named = set(request(config, "GET", f"/recover/check/{path}")["nodes"])
         step = f"give up the writes that only {nodes} has" if lost else f"replace the other replicas' keys by {nodes}'s"
         choices = (choice for shard in request(config, "GET", "/recover")["stuck"] for choice in shard["choices"])
@@ -59,7 +60,6 @@ def recover(
         request(config, "POST", f"/recover/{path}")
         _await(config, wait_s, lambda state: _has_taken(state, verb, named))
     elif accept_loss:
-        cluster_name(config)
         request(config, "POST", "/recover/accept-loss")
         _await(config, wait_s, lambda state: not state["lost_writes"])
     state = request(config, "GET", "/recover")

@@ -78,7 +78,8 @@ def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: 
 @json_option
 def status(conf: str | None, as_json: bool) -> None:
     """Show the cluster map, the progress of a change, and the nodes that wait to be added."""
-    document = request(load(conf), "GET", "/topology")
+    cluster_name(config := load(conf))
+    document = request(config, "GET", "/topology")
     click.echo(json.dumps(document) if as_json else status_text(document))
 
 

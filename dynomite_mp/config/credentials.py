@@ -131,7 +131,7 @@ def read_credentials(config: Config) -> Credentials:
 
 
 def check_renewal(old: Credentials, new: Credentials) -> None:
-    """Raise ConfigError if those who trusted a certificate through the CA file would refuse its successor."""
+    """Raise ConfigError if those who trusted a certificate would refuse its successor."""
     for before, after in (old.server, new.server), (old.datastore, new.datastore), (old.peers, new.peers):
         if before and after and before.is_vouched_for and after.chain and after.ca and not after.is_vouched_for:
             if after is not new.peers and not _handshake_error(after, b"", is_server=True):
@@ -140,6 +140,25 @@ def check_renewal(old: Credentials, new: Credentials) -> None:
                 f"{after.expiries[0].setting}: the certificate does not lead to a CA in {after.expiries[-1].setting}",
                 "append its intermediate certificates to its file, or first add its CA to the CA file of every node",
             )
+    for before, after in (old.server, new.server), (old.datastore, new.datastore):
+        if before and after and before.chain and after.chain not in (b"", before.chain) and not after.is_vouched_for:
+            _check_without_ca_file(before, after)
+
+
+def _check_without_ca_file(before: TlsFiles, after: TlsFiles) -> None:
+    """The node does not have the other side's CAs, so it judges by the system's CAs and by the old chain."""
+    from cryptography import x509
+
+    if not _handshake_error(after, b"", is_server=True):
+        return
+    old, new = (x509.load_pem_x509_certificates(files.chain) for files in (before, after))
+    intermediates = {one.subject for one in old[1:] if one.subject != one.issuer}
+    is_cut = new[-1].issuer in intermediates or (intermediates and len(new) == 1 and new[0].subject != new[0].issuer)
+    if is_cut or not _handshake_error(before, b"", is_server=True):
+        raise ConfigError(
+            f"{after.expiries[0].setting}: the new chain lacks an intermediate certificate, or has an unknown CA",
+            "append its intermediate certificates to its file; if clients trust its issuer, add that to tls_ca_file",
+        )
 
 
 def check_names(old: Credentials, new: Credentials, config: Config) -> None:
@@ -152,8 +171,10 @@ def check_names(old: Credentials, new: Credentials, config: Config) -> None:
     shared = {(config.peer_tls_name or "").lower()}
     before, after = _names_in(old.server.chain) - shared, _names_in(new.server.chain)
     lost = {name for name in before if not any(fnmatch(name, one) or fnmatch(one, name) for one in after)}
-    own = {address.host.lower() for address in (config.tls_listen, config.stats_listen) if address}
-    if missed := lost if lost == before else lost & own:
+    addresses = config.tls_listen, config.stats_listen, config.client_advertise or config.advertise or config.dyn_listen
+    own = {address.host.lower() for address in addresses if address}
+    was_named, is_named = ({host for host in own for one in names if fnmatch(host, one)} for names in (before, after))
+    if missed := lost if lost == before else was_named - is_named:
         raise ConfigError(
             f"{new.server.expiries[0].setting}: the new certificate does not name {min(missed)}, as the old one does",
             "issue one with that name; if no client uses the name any more, restart the node",
@@ -352,8 +373,11 @@ def _content(file: NamedFile) -> bytes:
 def _certificates(file: NamedFile) -> "list[x509.Certificate]":
     from cryptography import x509
 
+    content = _content(file)
+    if content.count(b"-----BEGIN CERTIFICATE") > content.count(b"-----END CERTIFICATE-----"):  # the parser skips it
+        raise _unusable(file, "a certificate in it is incomplete", "copy the whole file")
     try:
-        return x509.load_pem_x509_certificates(_content(file))
+        return x509.load_pem_x509_certificates(content)
     except (ValueError, x509.InvalidVersion):
         raise _unusable(file, "it holds no readable certificate", "name a file in PEM format") from None
 

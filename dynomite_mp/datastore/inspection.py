@@ -4,10 +4,12 @@ None of them changes a key or counts as an access to it. Only Redis and Valkey h
 """
 
 import re
+import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from dynomite_mp.config.reading import Config
 from dynomite_mp.datastore.memcached.dialect import statistics
 from dynomite_mp.datastore.question import Question
 from dynomite_mp.datastore.redis.asking import ask_all, ask_info, ask_one
@@ -43,7 +45,7 @@ class Usage:
     refusal: str = ""
     """Why it takes no writes, apart from its memory limit."""
     ids: tuple[str, ...] = ()
-    """What INFO shows of this server only, or also of its replicas."""
+    """Identify this server only, or also its replicas."""
 
 
 class SlowEntry(NamedTuple):
@@ -61,7 +63,7 @@ class KeySize(NamedTuple):
     kind: str
 
 
-def _redis_usage() -> Question[Usage]:
+def _redis_usage(_config: Config) -> Question[Usage]:
     info = yield from ask_info("default")
     databases = [KEYSPACE.match(value) for name, value in info.items() if re.fullmatch(rb"db\d+", name)]
 
@@ -83,7 +85,20 @@ def _redis_usage() -> Question[Usage]:
     )
 
 
-def _memcache_usage() -> Question[Usage]:
+def memcached_ids(told: Mapping[bytes, bytes], config: Config) -> tuple[str, ...]:
+    """Return what tells a memcached under `servers` from others, given its `stats`.
+
+    memcached has no id, and servers in containers may have the same pid and start time. So the address counts too.
+    """
+    if config.datastore is None or not {b"pid", b"time", b"uptime"} <= told.keys():
+        return ()
+    address = config.datastore.address
+    is_local = address.path or address.host in ("localhost", "::1") or address.host.startswith("127.")
+    place = f"{socket.gethostname() if is_local else address.host} {address.path or address.port}"
+    return (f"{place} {int(told[b'pid'])} {int(told[b'time']) - int(told[b'uptime'])}",)
+
+
+def _memcache_usage(config: Config) -> Question[Usage]:
     told = yield from statistics()
     return Usage(
         used_bytes=int(told.get(b"bytes", 0)),
@@ -94,10 +109,11 @@ def _memcache_usage() -> Question[Usage]:
         expired_keys=int(told.get(b"reclaimed", 0)),
         hits=int(told.get(b"get_hits", 0)),
         misses=int(told.get(b"get_misses", 0)),
+        ids=memcached_ids(told, config),
     )
 
 
-USAGE: Final[Mapping[DataStore, Callable[[], Question[Usage]]]] = {
+USAGE: Final[Mapping[DataStore, Callable[[Config], Question[Usage]]]] = {
     DataStore.REDIS: _redis_usage,
     DataStore.MEMCACHE: _memcache_usage,
 }

@@ -42,6 +42,8 @@ class StoreOptions(NamedTuple):
     """The node has not started the datastore, which may be on another machine."""
     has_run_alone: bool = False
     """The datastore may have been running before the node started."""
+    address: str = ""
+    """Where the configuration says that the datastore is; empty: unknown."""
 
 
 class InterruptedRecord(bytes):
@@ -160,6 +162,9 @@ class Conflicts(Protocol):
 
 class Datastore(Protocol):
     """One replica's connection. Every job may raise DatastoreTrouble."""
+
+    address: str
+    """As in StoreOptions."""
 
     @property
     def evicts(self) -> bool: ...

@@ -6,6 +6,7 @@ Invariant: a directory of ours belongs to this user and nobody else may enter it
 another user made under our name is refused, not used.
 """
 
+import contextlib
 import os
 import stat
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from dynomite_mp.ipc.segment import slab_name
 from dynomite_mp.node.lock import LOCK_NAME
 
 LIBRARIES_FILE = "functions.json"  # in the data directory
+SYSTEM_DIRECTORIES = ("/", "/dev/shm", "/etc", "/home", "/opt", "/run", "/tmp", "/var", "/var/lib", "/var/tmp")
 
 
 class UnusableDirectory(DynomiteError):
@@ -72,4 +74,17 @@ def make_private(path: Path, key: str) -> None:
     if status.st_uid != os.getuid():
         raise UnusableDirectory(f"{path} belongs to another user", f"set `{key}:` to a directory of this user")
     if status.st_mode & 0o077:
+        if _is_shared(path, status):
+            raise UnusableDirectory(
+                f"{path} is shared with other programs, and the node would close it to them",
+                f"set `{key}:` to a directory of its own, such as {path / 'dynomite-mp'}",
+            )
         path.chmod(0o700)
+
+
+def _is_shared(path: Path, status: os.stat_result) -> bool:
+    if status.st_mode & stat.S_ISVTX:
+        with contextlib.suppress(FileNotFoundError):  # another program has just deleted its file
+            return str(path) in SYSTEM_DIRECTORIES or any(one.lstat().st_uid != status.st_uid for one in path.iterdir())
+        return True
+    return str(path) in SYSTEM_DIRECTORIES

@@ -39,6 +39,7 @@ from dynomite_mp.workers.cluster_view import MAP_FILE
 
 _LEFTOVER_EXTRA_MS = 5_000
 _LEFTOVER_POLL_S = 0.05
+_PID_FILE_BYTES = 4096
 
 logger = logging.getLogger(__name__)
 
@@ -173,8 +174,20 @@ def _take_locks(boot: Boot) -> None:
         boot.locks.append(_lock(path, patience_ms, mode=0o600))
     name = boot.options.pid_file or boot.config.pid_file
     if name is not None:
+        _check_pid_file(Path(name))
         boot.pid_file = _lock(Path(name).absolute(), patience_ms, mode=0o644)
         boot.locks.append(boot.pid_file)
+
+
+def _check_pid_file(path: Path) -> None:
+    """Refuse a file with other contents, because the node overwrites it and deletes it at the end."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(_PID_FILE_BYTES).strip(b"\0 \r\n")  # a power failure can leave zeros
+    except OSError:
+        return  # `_lock` creates the file, or reports the error
+    if content and not content.isdigit():
+        raise DynomiteError(f"{path} exists and is not a pid file", "name another file with --pid-file or pid_file")
 
 
 def _lock(path: Path, patience_ms: int, mode: int) -> LockedFile:

@@ -30,6 +30,7 @@ def _make_fabric(parts: Boot) -> Fabric:
     identity = {
         "version": __version__,
         "pool": config.pool,
+        "cluster_names": list(config.cluster_names),
         "dc": config.datacenter,
         "rack": config.rack,
         "tokens": list(config.tokens),

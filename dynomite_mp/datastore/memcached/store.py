@@ -37,6 +37,7 @@ class MemcacheStore:
         self._transactions = Transactions(shard, Flushes(options.own_flushes))
         self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
         self._owns = owns
+        self.address = options.address
         self._seed = options.secret
         self._clock_ms = options.clock_ms
         self._ids = CasIds(1)

@@ -64,6 +64,7 @@ class RedisStore:
     """`owns(key)` says whether a key is of this shard."""
 
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
+        self.address = options.address
         self._own_clock = OwnClock(options)
         self._transactions = Transactions(shard, self._own_clock)
         self._owns = owns

@@ -168,6 +168,8 @@ class Facts(NamedTuple):
     max_bytes: int = 0
     """The memory limit of its datastore; 0: none."""
     evicts: bool = False
+    datastore_ids: Sequence[str] = ()
+    """Equal at two nodes only if they use one server. Empty: unknown."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

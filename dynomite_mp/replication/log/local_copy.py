@@ -251,7 +251,7 @@ class LocalCopy:
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
         is_foreign = record is not None and 0 not in (record.log_id, self.ballot.log_id)
         if record is None or (is_foreign and record.log_id != self.ballot.log_id):
-            yield from self._open_without_record(may_be_own=record is None)
+            yield from self._open_without_record(may_be_own=record is None and not self._has_other_address)
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
             self._remains, self._ahead = Remains(record.remains), record.ahead
@@ -280,6 +280,14 @@ class LocalCopy:
         self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save_clock()
+            if (address := self.datastore.address.encode()) and address != self._disk.load("datastore"):
+                with suppress(OSError):  # a full disk is reported when an entry is appended
+                    self._disk.save("datastore", address, sync=True)
+
+    @property
+    def _has_other_address(self) -> bool:
+        """Whether the files are about another datastore, so that they say nothing about the keys of this one."""
+        return self._disk.load("datastore") not in (None, self.datastore.address.encode())
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_keys()

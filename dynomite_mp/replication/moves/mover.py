@@ -86,6 +86,7 @@ class Mover:
         self._unmapped: dict[str, Report] = {}  # while there is no map, by address
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
+        self._misplacing: set[str] = set()  # the addresses of peers with keys that list this node in another rack
         self._unlisted: dict[str, float] = {}  # when nodes with keys that its seeds lack last listed it, by id
         self._unanswered: set[str] = set()  # the addresses of peers that have not reported on their connection
         self.was_removed = False
@@ -149,7 +150,9 @@ class Mover:
         """Nothing fills a rack that was added only to its own nodes' seeds. Once a peer lists the rack, and that peer's
         datacenter has its leaders, the log keeps reads away until the rack has all keys."""
         if self.store.stored.pinned or self.map.version:
-            self.excluding = set()
+            # A node with keys gives way only if most peers have another rack at its address, as after a typing error.
+            misplacing = set() if self.map.version else self._misplacing & self._configured.ids.keys()
+            self.excluding = misplacing if 2 * len(misplacing) >= len(self._configured.nodes) else set()
             return
         node, nodes = self._host.log, self._configured.layout.nodes
 
@@ -279,6 +282,9 @@ class Mover:
             self._outsiders[address] = report, self._now_ms
         if not self.map.version:
             self._unmapped[address] = report
+            self._misplacing.discard(address)
+            if envelope.target and report.is_pinned and not self._is_listed_by(report):
+                self._misplacing.add(address)
             if envelope.sender in self.map.participants:
                 self._unanswered.discard(address)
             elif envelope.sender and report.is_pinned and self._is_listed_by(report):

@@ -44,6 +44,8 @@ class Stored:
     """The settings by which its keys got their tokens."""
     data_store: str = ""
     """The kind of datastore that has its keys. Earlier releases do not store it."""
+    has_local_tags: bool = False
+    """Its datastore may have keys with an empty hash tag that were not placed by their tokens."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -61,6 +63,7 @@ class Stored:
                 current, fields["id"], promised, accepted, proposal, fields["abstains"],
                 union((first, last) for first, last in fields["held"]), fields["has_leftovers"],
                 fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"], fields.get("data_store", ""),
+                fields.get("has_local_tags", False),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

@@ -46,12 +46,21 @@ def reviewed(
         return None
     for node in (*current.nodes, *added):
         _check_node(current, node, facts, is_new=node in added, lost=lost)
+    _check_datastores(facts)
     if removed.issuperset(current.nodes):  # new nodes learn functions and users from the others, after the switch
         raise TopologyError("the change would remove every node", "add new nodes first, in a change of its own")
     for name in sorted(set(homes) - {node.dc for node in target}):
         raise TopologyError(f"datacenter {name} is a home", "move the home first, with dynomite-mp home")
     check_copies(current, lost, target)
     return current.begun(target, [node.id for node in lost], changes.rate, nonce)
+
+
+def _check_datastores(facts: Mapping[str, Facts]) -> None:
+    """A node deletes the keys that it does not own, so in a shared datastore it would delete those of another node."""
+    users: dict[tuple[str, ...], str] = {}
+    for address, own in facts.items():
+        if own.datastore_ids and (other := users.setdefault(tuple(own.datastore_ids), address)) != address:
+            raise TopologyError(f"{other} and {address} share one datastore", "give each its own under `servers`")
 
 
 def _check_node(

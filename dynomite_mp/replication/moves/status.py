@@ -73,7 +73,7 @@ def alerts_of(mover: Mover) -> list[str]:
     if mover.excluding:
         return [
             f"{', '.join(sorted(mover.excluding)[:3])} has keys and does not replicate them to this node's rack, so "
-            "this node serves no keys; add it with dynomite-mp topology apply --add"
+            "this node serves no keys; correct `datacenter` and `rack`, or add it with dynomite-mp topology apply --add"
         ]
     if omitted := mover.omitted:
         return [

@@ -90,7 +90,7 @@ class DatastoreWatch:
     async def _usage(self) -> tuple[Usage | None, str]:
         """Return the usage, or else the error."""
         try:
-            usage = await self._ask(inspection.USAGE[self._context.config.data_store]())
+            usage = await self._ask(inspection.USAGE[self._context.config.data_store](self._context.config))
         except DatastoreUnreachable as failure:
             return None, failure.detail
         if self._context.config.datastore is None:  # a managed datastore shares this process's container

@@ -69,6 +69,8 @@ def world(tmp_path_factory):
         here = {key: node.conf[key] for key in ("listen", "stats_listen")}
         # As when both files say 0.0.0.0, and staging's file is used on a machine of production.
         (folder / "staging.yml").write_text(conf_text(other.conf | here | guarded))
+        alone = {"cluster_name": "staging", "dyn_seeds": None, "homes": None}
+        (folder / "named.yml").write_text(conf_text(node.conf | alone))
         (folder / "no-token.yml").write_text(conf_text(node.conf | {"admin_token": None, "requirepass": None}))
         words = {
             "folder": folder, "conf": node.conf_path, "redis": url_of(redis), "staging": " ".join(at(other)),
@@ -105,6 +107,7 @@ def mistakes_of(command, damaged, message):
         yield f"{command} {how} {{production}} --user careful", "no permissions to run the 'restore' command"
     yield f"{command} --replace {{production}} {{staging}}", "name nodes of one cluster"
     yield f"{command} --replace {{production}} --user tenant", "no permissions to access one of the keys"
+    yield f"{command} --replace --conf {{folder}}/named.yml", "which has no name"
     yield f"{command} --conf {{conf}}", "already has keys"
     yield f"{damaged} --replace --conf {{conf}}", message
 
@@ -158,6 +161,8 @@ MISTAKES = [
     ("repair --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("repair --conf {folder}/no-token.yml", "admin_token"),
     ("repair --conf {folder}/damaged.yml", "damaged.yml"),
+    *((f"{line} --conf {{folder}}/named.yml", "--conf is for the cluster 'staging'")
+      for line in ("stop", "reload", "health", "topology status", "home list", "recover")),
     ("cluster down --purge --directory {folder}", "no cluster"),
     ("cluster down --purge --directory {folder}/broken", "cannot be read"),
     ("cluster resize --nodes 1 --directory {folder}", "no cluster"),
@@ -166,7 +171,7 @@ MISTAKES = [
     ("init 10.0.0.1 --directory {folder}", "is not empty"),
     ("init 10.0.0.1 --add --directory {folder}/backups", "holds no configuration"),
     ("init 10.0.0.1 --config hash=nothing --directory {folder}/new", "hash"),
-]
+]  # fmt: skip
 
 
 @pytest.mark.parametrize(("line", "message"), MISTAKES, ids=[line for line, _ in MISTAKES])
@@ -357,16 +362,35 @@ def test_the_settings_of_the_contact_node_do_not_drop_keys_of_another(world, tmp
         Creation(cluster, Directory(tmp_path), CreateOptions(allows_stale=True), Progress()).run()
 
 
+def test_one_file_of_a_backup_replaces_no_keys(world, unchanged):
+    file = next((world.folder / "backups").glob("*/*.rdb.gz"))
+    assert "one of the 2 files" in fails("import", file, "--replace", "--conf", world.node.conf_path)
+
+
+@pytest.mark.parametrize("how", ["--dry-run", "--yes"])
+def test_a_replica_without_its_primary_replaces_no_keys(world, unchanged, how):
+    with kit.server() as replica, kit.connect(replica) as link:
+        kit.run(link, [("SET", "old", 1), ("ACL", "SETUSER", "default", "-psync", "-sync")])
+        link.call("REPLICAOF", replica.host, free_port(replica.host, replica.port + 1))
+        words = "import", url_of(replica), "--replace", how, "--until-idle", 0, "--conf", world.node.conf_path
+        assert "not connected to its primary" in fails(*words)
+
+
 def test_foreign_keys_are_imported_from_the_datastore_of_a_node():
+    """The node keeps its data_dir, as after a typing error in `servers`."""
     with running_cluster(LAYOUTS["1x3"]) as cluster, kit.server() as store, kit.connect(store) as link:
         cluster.wait_leading()
         node, _, moved = lead_first(cluster.nodes)
         node.call("SET", "own", 1), link.call("SET", "foreign", 1)
+        cluster.wait_equal()
         moved.stop()
-        shutil.rmtree(moved.conf["data_dir"])
         del moved.conf["datastore_persistence"]
         moved.conf["servers"] = [f"{store.host}:{store.port}:1"]
         moved.start(timeout_s=60)
         wait_for(lambda: "not from this cluster" in get(moved, "/status")[1], 30, "the foreign keys")
+        moved.restart()
+        wait_for(lambda: "not from this cluster" in get(moved, "/status")[1], 30, "the foreign keys")
         succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(node))
         assert node.call("MGET", "own", "foreign") == [b"1", b"1"]
+        link.call("FLUSHALL")
+        wait_for(lambda: link.call("MGET", "own", "foreign") == [b"1", b"1"], 60, "the full sync")

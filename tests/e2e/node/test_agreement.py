@@ -142,3 +142,25 @@ def test_commands_learn_the_cluster_name_of_the_last_reload(node):
     node.conf["cluster_name"] = "production"
     assert node.command("reload", "--conf", str(node.write_conf()), timeout_s=60).returncode == 0
     wait_for(lambda: document(node, "/backup/node")["cluster_names"] == ["production"], 30)
+
+
+def test_nodes_that_share_a_memcached_are_named(nodes):
+    if not shutil.which("memcached"):
+        pytest.skip("memcached is not installed")
+    members = nodes.cluster({"dc1": {"r1": 2}}, data_store="memcache")
+    host = members[0].host
+    with subprocess.Popen(["memcached", "-l", host, "-p", str(STORE_PORT), "-u", "nobody"]) as store:
+        try:
+            for node in members:
+                node.conf["servers"] = [f"{host}:{STORE_PORT}:1"]
+                node.start()
+            wait_for_finding(members[0], "share one datastore")
+        finally:
+            store.kill()
+
+
+def test_a_file_that_is_no_pid_file_is_not_overwritten(nodes):
+    node = nodes.make()
+    text = node.write_conf().read_text()
+    result = node.command("start", "--conf", str(node.conf_path), "--pid-file", str(node.conf_path), timeout_s=60)
+    assert "is not a pid file" in result.stderr and node.conf_path.read_text() == text

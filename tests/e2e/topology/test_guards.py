@@ -2,6 +2,8 @@
 
 import pytest
 
+from dynomite_mp.workers.cluster_view import read_stored
+from tests.kit import rdb_values
 from tests.kit.nodes import seed_line, wait_for
 from tests.kit.scenarios.moves import PATIENT, Refused, address, change, fill, is_ready, order, read, started
 
@@ -170,3 +172,46 @@ def test_a_replica_whose_seeds_lack_the_other_racks_serves_no_keys_until_they_st
         node.stop()
     wait_for(lambda: not refuses(alone), 30)
     assert read(alone, list(values)) == values
+
+
+def has_stored_tokens(node):
+    return (node.directory / "data" / "cluster-map.json").exists()
+
+
+def test_a_replica_with_a_mistyped_datacenter_or_rack_serves_no_keys(nodes):
+    *others, node = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
+    values, right = fill(node, 20), node.conf
+    wait_for(lambda: all(map(has_stored_tokens, (*others, node))), 30)
+    for mistake in {"datacenter": "dc11"}, {"rack": "r33"}:
+        node.conf = right | mistake
+        node.restart()
+        wait_for(lambda: refuses(node) and "correct `datacenter` and `rack`" in alerts(node), 30)
+        assert not is_ready(node) and read(others[0], list(values)) == values
+    node.conf = right
+    node.restart()
+    wait_for(lambda: is_ready(node), 30)
+    assert read(node, list(values)) == values
+
+
+def test_nodes_that_share_a_datastore_are_not_added(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}})
+    with rdb_values.server() as store:
+        shared = {"join": address(first), "servers": [f"{store.host}:{store.port}:1"]}
+        new = [nodes.start(**PATIENT, **shared, datacenter="dc1", rack="r1") for _ in range(2)]
+        with pytest.raises(Refused, match="share one datastore"):
+            change(first, add=list(map(address, new)))
+
+
+def test_replicate_empty_tags_hides_no_keys(nodes):
+    members = started(nodes, {"dc1": {"r1": 2}}, hash_tag='"{}"', datastore_persistence="aof_everysec")
+    assert [node.call("set", "f({})", "local") for node in members] == [b"OK"] * 2
+    wait_for(lambda: all(map(has_stored_tokens, members)), 30)
+    for node in members:
+        node.conf["replicate_empty_tags"] = True
+        node.restart()
+    (node,) = wait_for(lambda: [node for node in members if "such as 'f({})'" in alerts(node)], 30)
+    assert refuses(node)
+    (owner,) = set(members) - {node}
+    wait_for(lambda: not read_stored(owner.directory / "data").has_local_tags, 30)
+    node.conf["replicate_empty_tags"] = False
+    assert node.restart().call("get", "f({})") == b"local"

@@ -53,3 +53,14 @@ def test_a_directory_of_another_user_is_refused(tmp_path):
     os.chown(tmp_path / "theirs", 12345, -1)
     with pytest.raises(UnusableDirectory, match="another user"):
         make_private(tmp_path / "theirs", "data_dir")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can give a file away")
+def test_a_directory_that_other_users_share_stays_open(tmp_path):
+    (shared := tmp_path / "tmp").mkdir()
+    shared.chmod(0o1777)
+    (shared / "theirs").touch()
+    os.chown(shared / "theirs", 1234, 1234)
+    with pytest.raises(UnusableDirectory, match="is shared with other programs"):
+        make_private(shared, "runtime_dir")
+    assert stat.S_IMODE(shared.stat().st_mode) == 0o1777

@@ -89,6 +89,8 @@ def test_a_renewed_chain_that_others_would_refuse_is_not_used(tmp_path, reason, 
     [
         (["a.example", PEER_NAME], ["b.example", PEER_NAME], "a.example"),
         (["shop.example", "127.0.0.1"], ["shop.example", "127.0.0.2"], "127.0.0.1"),
+        (["localhost", "own.example"], ["localhost", "b.example"], "own.example"),
+        (["localhost", "*.example"], ["localhost", "b.example"], "own.example"),
         (["a.example", "b.example"], ["a.example"], ""),
         (["a.example"], ["*.example"], ""),
     ],
@@ -96,12 +98,50 @@ def test_a_renewed_chain_that_others_would_refuse_is_not_used(tmp_path, reason, 
 def test_a_certificate_of_another_node_is_not_used(tmp_path, before, after, lost):
     ca = Authority(tmp_path)
     peers = {"peer_tls": "require", "peer_tls_name": PEER_NAME} if PEER_NAME in before else {}
-    ports = {"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101"}
+    ports = {"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", "client_advertise": "own.example"}
     config = build({**ports, **peers, **ca.settings("node", *before)})
     watch = CredentialWatch(read_credentials(config), lambda: None, now_ms=0)
     try:
         ca.issue("node", *after)
         error = watch.read(config)
         assert f"does not name {lost}" in error if lost else not error
+    finally:
+        os.close(watch.fd)
+
+
+def cut_short(cert_file, _key_file):
+    cert_file.write_bytes(cert_file.read_bytes()[:-100])
+
+
+WITHOUT_CA_FILE = {
+    "renewed": (lambda root, middle: middle.issue("node"), ""),
+    "new intermediate": (lambda root, middle: Authority(root.folder, "new", root).issue("node"), ""),
+    "no intermediate": (lambda root, middle: without_intermediates(*middle.issue("node")), "lacks an intermediate"),
+    "no new intermediate": (
+        lambda root, middle: without_intermediates(*Authority(root.folder, "new", root).issue("node")),
+        "lacks an intermediate",
+    ),
+    "cut short": (lambda root, middle: cut_short(*middle.issue("node")), "is incomplete"),
+    "public CA lost": (
+        lambda root, middle: Authority(root.folder, "new", Authority(root.folder, "other")).issue("node"),
+        "unknown CA",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", WITHOUT_CA_FILE)
+def test_without_a_ca_file_a_chain_is_compared_with_the_old_one(tmp_path, monkeypatch, case):
+    root, (renew, reason) = Authority(tmp_path), WITHOUT_CA_FILE[case]
+    if "public" in case:
+        monkeypatch.setenv("SSL_CERT_FILE", str(root.file))
+    cert_file, key_file = (middle := Authority(tmp_path, "middle", root)).issue("node")
+    files = {"tls_cert_file": str(cert_file), "tls_key_file": str(key_file)}
+    config = build({"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **files})
+    watch = CredentialWatch(first := read_credentials(config), lambda: None, now_ms=0)
+    try:
+        renew(root, middle)
+        error = watch.read(config)
+        assert reason in error if reason else not error
+        assert (watch.credentials.server == first.server) == bool(reason)
     finally:
         os.close(watch.fd)

@@ -5,6 +5,7 @@
     members.checked            the same with a checksum
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/identity             its own inode and birth time, which no copy of it has
+    SHARD/datastore            the address of the datastore that the replica has last used
     SHARD/changes              see changed_keys
     SHARD/scratch              see scratch; it is unlinked at once
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up

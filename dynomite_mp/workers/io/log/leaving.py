@@ -20,7 +20,7 @@ from dynomite_mp.workers.links.store_stream import replies_to
 log = logging.getLogger("dynomite_mp.io")
 
 AGAIN_S: Final = 0.05
-REPLICA_FILES: Final = ("ballot", "terms", "newest", "spare", "identity", "changes*", "entries-*")
+REPLICA_FILES: Final = ("ballot", "terms", "newest", "spare", "identity", "datastore", "changes*", "entries-*")
 
 
 async def forget_log(context: WorkerContext, directory: Path) -> None:

@@ -396,6 +396,7 @@ class LogService:
         options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=lambda: self.wall_us() // 1000, own_flushes=lambda: self.own_flushes)
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
+        options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:

@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
+from dynomite_mp.datastore.inspection import memcached_ids
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.workers.base import WorkerContext
@@ -19,6 +20,8 @@ KEYS: Final = re.compile(rb"(?m)^(?:db\d+:keys=|STAT curr_items )(\d+)")
 BYTES: Final = re.compile(rb"(?m)^(?:used_memory_dataset:|STAT bytes )(\d+)")
 USED: Final = re.compile(rb"(?m)^(?:used_memory:|STAT bytes )(\d+)")
 LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
+IDS: Final = re.compile(rb"(?m)^(?:run_id|master_replid):(\w+)")
+STATS: Final = re.compile(rb"(?m)^STAT (\S+) (\S+)")
 NO_EVICTION: Final = b"maxmemory_policy:noeviction"
 
 
@@ -30,6 +33,8 @@ class Contents(NamedTuple):
     used_bytes: int = 0
     max_bytes: int = 0
     evicts: bool = False
+    ids: tuple[str, ...] = ()
+    """Together, they are those of no other server."""
 
 
 async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
@@ -41,13 +46,32 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
             cursor, sample = yield from store.scan(cursor, PAGE_KEYS)
         (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
         keys, size_bytes, used, limit = (sum(map(int, one.findall(told))) for one in (KEYS, BYTES, USED, LIMIT))
-        found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told)
+        ids = tuple(map(bytes.decode, IDS.findall(told))) or memcached_ids(dict(STATS.findall(told)), context.config)
+        found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told, ids=ids)
         return found._replace(keys=max(keys, len(sample)), size_bytes=size_bytes) if sample else found
 
     return await _run(context, path, job)
 
 
-async def _run(context: WorkerContext, path: RequestPath, make: Callable[[], Job[T]]) -> T | None:
+async def search(
+    context: WorkerContext, path: RequestPath, store: Datastore, is_wanted: Callable[[bytes], bool]
+) -> bytes | None:
+    """Scan all keys. Return the first wanted one, b"" if there is none, or None if the datastore does not answer."""
+
+    def job() -> Job[bytes]:
+        cursor = 0
+        while True:
+            cursor, keys = yield from store.scan(cursor, PAGE_KEYS)
+            if (key := next(filter(is_wanted, keys), b"")) or not cursor:
+                return key
+
+    return await _run(context, path, job, is_long=True)
+
+
+async def _run(
+    context: WorkerContext, path: RequestPath, make: Callable[[], Job[T]], *, is_long: bool = False
+) -> T | None:
+    """`is_long`: the timeout applies to each exchange, and not to the whole job."""
     if context.datastore is None:
         return None
     events: asyncio.Queue[bool | list[bytes]] = asyncio.Queue()
@@ -58,9 +82,11 @@ async def _run(context: WorkerContext, path: RequestPath, make: Callable[[], Job
 
     link, job = StoreLink(path, context.datastore, context.dialect, note, note), make()
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(ANSWER_S) as deadline:
             while (event := await events.get()) is not False:
                 exchange = next(job) if event is True else job.send(event)
+                if is_long:
+                    deadline.reschedule(asyncio.get_running_loop().time() + ANSWER_S)
                 path.answers.want_turn()
                 link.exchange(exchange)
     except StopIteration as end:

@@ -198,7 +198,7 @@ class Orders:
         return Facts(
             number, config.datacenter, config.rack, mover.is_member, review.places_of(mover.map),
             {name: str(getattr(config, name)) for name in SETTINGS}, objection, own.keys, own.size_bytes,
-            mover.store.stored.has_leftovers, waiting, own.used_bytes, own.max_bytes, own.evicts,
+            mover.store.stored.has_leftovers, waiting, own.used_bytes, own.max_bytes, own.evicts, own.ids,
         )  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
@@ -16,6 +17,7 @@ from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
+from dynomite_mp.workers.io.moves.inspection import search
 from dynomite_mp.workers.io.moves.orders import Orders
 from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -34,6 +36,10 @@ HAS_OTHERS_KEYS: Final = (
     "an empty datastore, and copy the keys with dynomite-mp import"
 )
 OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
+HAS_LOCAL_KEYS: Final = (
+    "it has keys with an empty hash tag that other nodes now own, such as %r, so this node serves no keys; undo the "
+    "change of replicate_empty_tags or cluster_mode. To make that change, first delete or rename such keys at each node"
+)
 WITHOUT_LOG: Final = "keys move only with the replication log, and this node uses fan-out; `status` says why"
 MISPLACES: Final = WIRE_ERRORS["other_placement"].code
 WRITES: Final = "client_write_requests"
@@ -145,6 +151,7 @@ class MapKeeper:
         obstacle: Callable[[], str],
     ) -> None:
         self._context = context
+        self._path = path
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
         self._hashing = hashing_of(context.config)
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
@@ -152,6 +159,7 @@ class MapKeeper:
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = self._is_outvoted = False
+        self._local_key: bytes | None = None  # one that a change of the settings has hidden; None: not searched yet
         self._changed_s = time.monotonic()
         self._writes = 0  # the count of write requests when the node was last found empty
         # Only a node that starts for the first time can have been put in front of a filled datastore.
@@ -177,11 +185,17 @@ class MapKeeper:
         if (may_unpin or (self._is_unchecked and self._is_sharded and mover.is_member)) and not self._is_inspecting:
             self._is_inspecting = True
             self.orders.spawn(self._inspect(may_unpin))
+        is_moving = mover.map.target or stored.has_leftovers  # then it has other keys that it does not own
+        is_unsearched = stored.has_local_tags and self._context.config.owns_empty_tags and self._local_key is None
+        if is_unsearched and mover.is_member and not (is_moving or self._is_inspecting):
+            self._is_inspecting = True
+            self.orders.spawn(self._search_local_key())
         alerts = (
             *alerts_of(mover),
             *[WOULD_HIDE_KEYS] * is_hiding,
             *[HAS_OTHERS_KEYS] * self._has_others_keys,
             *[OTHER_HASHING % stored.hashing] * self._has_other_hashing,
+            *([HAS_LOCAL_KEYS % self._local_key[:100].decode(errors="replace")] if self._local_key else []),
         )
         for alert in set(alerts) - set(self._alerts):
             log.warning("%s", alert)
@@ -203,7 +217,7 @@ class MapKeeper:
 
     def _set_refusal(self) -> None:
         mover, slab = self._mover, self._context.port.slab
-        refuses = self._has_others_keys or self._has_other_hashing or self._is_outvoted
+        refuses = self._has_others_keys or self._has_other_hashing or self._is_outvoted or bool(self._local_key)
         self.service.set_refusal(refuses, MISPLACES if self._is_outvoted else NO_MEMBER)
         is_leaving = bool(mover.map.target) and all(node.id != mover.id for node in mover.map.target)
         slab.set_gauge("cluster_map_version", mover.map.version)
@@ -229,11 +243,23 @@ class MapKeeper:
         has_new_writes = self._context.port.slab.get(WRITES) > self._writes
         # A start with the wrong data_store must not claim the keys, so only a write changes it.
         data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
-        stored = replace(store.stored, hashing=self._hashing, data_store=data_store)
+        config = self._context.config
+        may_remain = store.stored.has_local_tags and self._local_key is None
+        has_local_tags = may_remain if config.owns_empty_tags else bool(config.hash_tag)
+        stored = replace(store.stored, hashing=self._hashing, data_store=data_store, has_local_tags=has_local_tags)
         if stored.map is not None:
             store.save(stored)
         elif stored.pinned or ((has_written or has_new_writes) and self._knows_all_nodes):
             store.save(replace(stored, pinned=mover.map.nodes, id=mover.id))
+
+    async def _search_local_key(self) -> None:
+        """Keys with an empty hash tag have just got owners. Look for one that this node has, and does not own."""
+        tag = self._context.config.hash_tag
+        owns = self.service.keys_in(self._mover.map.layout.ranges_of(self._mover.id))
+        store, version = self.service.datastore("", ((0, LARGEST_TOKEN),)), self._mover.map.version
+        found = await search(self._context, self._path, store, lambda key: not (tagged(key, tag) or owns(key)))
+        self._is_inspecting, self._local_key = False, found if version == self._mover.map.version else None
+        self._set_refusal()
 
     async def _inspect(self, may_unpin: bool) -> None:
         writes = self._context.port.slab.get(WRITES)
