@@ -17,6 +17,8 @@ The counter is a sequence lock. It tells three things:
 Invariant: the counter is never stored beside an outdated record.
 """
 
+import base64
+from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
@@ -52,6 +54,7 @@ class Transactions:
         self.ahead_s = 0
         """How far memcached's clock is ahead of the node's."""
         self._counter_key, self._record_key = position_keys(shard)
+        self._record_key_in_line = base64.b64encode(self._record_key)
         self._add = [line_of(b"ma", self._counter_key, b"v D%d" % step) for step in range(3)]
         self._count = FIRST_COUNT
         self._record: bytes | None = None
@@ -101,8 +104,9 @@ class Transactions:
 
     def _put_record(self, record: bytes) -> bytes:
         """Return the command that stores the padded record. The item's flags are the record's length."""
-        size_bytes = next((size for size in RECORD_SIZES if size >= len(record)), len(record))
-        return _put(self._record_key, record.ljust(size_bytes), len(record))
+        size_bytes = len(record)
+        padded = record.ljust(RECORD_SIZES[bisect_left(RECORD_SIZES, min(size_bytes, RECORD_SIZES[-1]))])
+        return b"ms %b %d F%d b\r\n%b\r\n" % (self._record_key_in_line, len(padded), size_bytes, padded)
 
     def _store_position(self) -> Job[None]:
         """Store both items again. A record that memcached refuses costs only a full sync after the next restart."""
@@ -116,8 +120,8 @@ class Transactions:
         yield Exchange(removal + _put(self._counter_key, b"%d" % self._count), 2 if removal else 1)
 
 
-def _put(key: bytes, value: bytes, flags: int = 0) -> bytes:
-    return b"%b%b\r\n" % (line_of(b"ms", key, b"%d F%d" % (len(value), flags)), value)
+def _put(key: bytes, value: bytes) -> bytes:
+    return b"%b%b\r\n" % (line_of(b"ms", key, b"%d F0" % len(value)), value)
 
 
 def _count_in(reply: bytes) -> int | None:

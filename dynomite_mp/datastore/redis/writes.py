@@ -184,6 +184,8 @@ class Effects:
 def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:
     """Return the writes of a command that is not in the table."""
     name = words[0].lower()
+    if name == b"msetex" and reply == b":0\r\n":  # its condition has failed, so it must not abort a WATCH
+        return []
     if name in REPEATABLE:
         expected = reply if reply[0] == 58 else b""
         return [(MODIFY, database, (named(database, words[1]),), request(*words), expected, 0)]

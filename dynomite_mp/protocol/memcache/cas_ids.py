@@ -31,6 +31,8 @@ class CasIds:
         if line.startswith(b"cas "):
             head, _, number = line.rpartition(b" ")
             return b"%b %b%b%b" % (head, self._own(number), end, data)
+        if b" C" not in line:
+            return text
         name, key, *flags = line.split(b" ", 2)
         rest = b"".join(b" " + one for one in flags)
         may_be_old = b" I" in rest  # with I, a low id means "older than all"
@@ -40,7 +42,7 @@ class CasIds:
         """Add the mark to the cas ids in the datastore's reply."""
         if not reply.startswith(b"VALUE "):
             line, end, data = reply.partition(b"\r\n")
-            return TOLD.sub(lambda found: self._marked(found[0]), line) + end + data
+            return TOLD.sub(lambda found: self._marked(found[0]), line) + end + data if b" c" in line else reply
         parts, at = list[bytes](), 0
         while reply.startswith(b"VALUE ", at):
             end_at = reply.index(b"\n", at) - 1

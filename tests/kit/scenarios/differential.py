@@ -115,11 +115,14 @@ def differences(group: list[Step], ours: list[Frame], theirs: list[Frame]) -> It
     rows = list(zip(group, ours, theirs, strict=True))
     if len(group) > 1 and isinstance(ours[-1].value, list) and isinstance(theirs[-1].value, list):
         rows[-1:] = zip(group[1:-1], ours[-1].value, theirs[-1].value, strict=True)
-    for step, said, their in rows:
-        our = said
+    for step, said, wanted in rows:
+        our, their = said, wanted
         if their.kind == said.kind == "-" and b" script: on @" in their.value:  # Valkey 9.1 omits the name
             our = Frame("-", SCRIPT_NAME.sub(b" script: on @", said.value))
         if not same(our, their, Rule.CONTENT if step.rule is Rule.EXACT else step.rule):
+            if step.rule is Rule.UNORDERED and isinstance(our.value, list) and isinstance(their.value, list):
+                extra = [one for one in our.value if one not in their.value]
+                our, their = Frame("*", extra), Frame("*", [one for one in their.value if one not in our.value])
             yield f"{step.args!r:.300}\n    {our!r:.300}\n    {their!r:.300} wanted"
 
 
