@@ -163,6 +163,12 @@ def test_no_client_reads_the_position(cluster):
                 assert is_error(reply, "position of the replication log"), (words, reply)
 
 
+@AT_EACH_ROLE
+def test_a_transaction_neither_lists_nor_counts_the_position(cluster, place):
+    with leader_first(cluster)[place].connect(30) as client:
+        assert many(client, [("MULTI",), ("INCR", "k"), ("KEYS", "*"), ("DBSIZE",), ("EXEC",)])[-1] == [1, [b"k"], 1]
+
+
 def test_a_split_write_is_refused_only_if_no_part_was_executed():
     with log_stage("3x2", transactions="split") as stage, contextlib.ExitStack() as stack:
         node, other, *_ = stage.cluster.nodes

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp import enums
+from dynomite_mp.datastore.redis.hidden import without_positions
 from dynomite_mp.protocol.redis import expiry, transactions
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.databases import anchor, named
@@ -288,6 +289,9 @@ class Transactions:
         if reply in NULLS or is_error(reply):
             return reply
         replies.update(zip(places, elements_of(reply), strict=True))
+        for place, database, asked in commands if self._context.positions else ():
+            if not database and (name := asked[:32].split(b"\r\n")[2].lower()) in (b"keys", b"dbsize"):
+                replies[place] = without_positions(name, replies[place], self._context.positions)
         return b""
 
 
