@@ -31,7 +31,7 @@ from dynomite_mp.datastore.interface import (
 )
 from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
-from dynomite_mp.replication.log.checksums import checksum_of
+from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
 from dynomite_mp.replication.log.ports import Disk, Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in, with_checksum
@@ -280,14 +280,15 @@ class LocalCopy:
         self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save_clock()
-            if (address := self.datastore.address.encode()) and address != self._disk.load("datastore"):
+            address = sealed((self.datastore.address,))
+            if self.datastore.address and self._disk.load("datastore") != address:
                 with suppress(OSError):  # a full disk is reported when an entry is appended
                     self._disk.save("datastore", address, sync=True)
 
     @property
     def _has_other_address(self) -> bool:
         """Whether the files are about another datastore, so that they say nothing about the keys of this one."""
-        return self._disk.load("datastore") not in (None, self.datastore.address.encode())
+        return unsealed(self._disk.load("datastore")) not in (None, (self.datastore.address,))
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_keys()

@@ -283,6 +283,8 @@ class Replica:
             yield from self._note_what_it_may_lose()
             if self._clock_error_us or self.copy.ballot.clock_ms:
                 yield from self.copy.save_clock()
+            if self._has_foreign_log and self.copy.has_position and not (yield from self.copy.has_keys()):
+                self.copy.mark_lost(Remains.NOTHING)  # it has nothing to give up, so it joins the other log
         elif not (yield from self.copy.has_keys()):
             self._is_open = False
             self._set_role(None)

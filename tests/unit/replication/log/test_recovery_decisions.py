@@ -317,3 +317,22 @@ def test_declaring_the_only_copies_lost_says_so_and_their_return_reports_the_los
         machine.start()
     settle(world)
     assert all(replica_of(one).copy.ballot.has_lost_writes for one in lost)
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_a_replica_of_another_cluster_joins_only_if_it_has_no_keys(has_keys):
+    world, other = started(), started(2)
+    other.run(1)
+    leader, _, victim = leader_first(world)
+    stranger = other.machines[victim.member]
+    for machine, key in ((leader, "own"), (stranger, "strange")):
+        ask(machine, "SET", key, 1, **QUORUM)
+    ask(stranger, "DEL", "other" if has_keys else "strange", **QUORUM)
+    settle(other)
+    victim.kill()
+    victim.stop_store()
+    victim.store.keys, victim.disks, victim.is_store_up = stranger.store.snapshot(), stranger.files(), True
+    victim.start()
+    world.run(5)
+    assert [stored(victim, key) for key in ("own", "strange")] == ([None, b"1"] if has_keys else [b"1", None])
+    assert ("FLUSHALL" in replica_of(victim).trouble) is has_keys
