@@ -115,6 +115,20 @@ def masters_of(views: Sequence[ShardView], me: str, refusing: Collection[str] = 
     return readers_of(views, refusing) or [me]
 
 
+def masters_after_change(
+    masters: Collection[str], readers: Collection[str], before: Mapping[str, str], after: Mapping[str, str]
+) -> list[str]:
+    """Return the masters for the election that follows a topology change. Every member holds requests until it ends.
+
+    The change renames the members. `before` and `after` give the member at each address.
+    """
+
+    def remaining(members: Collection[str]) -> list[str]:
+        return sorted(after[address] for address, one in before.items() if one in members and address in after)
+
+    return remaining(masters) or remaining(readers) or sorted(after.values())
+
+
 def master_for(client_host: str, masters: Sequence[str]) -> str:
     """Choose by rendezvous hashing, so that a client keeps its master when other nodes come and go."""
     return max(masters, key=lambda one: hashlib.blake2s(f"{client_host} {one}".encode()).digest(), default="")

@@ -8,6 +8,7 @@ A node with an obstacle tells the others too, because they cannot see its state 
 Invariants:
 - an obstacle counts only after it has lasted longer than a failover. Until then the masters stay as they were, so a
   node that has just been partitioned never names itself;
+- the masters are members of the current topology, also before its first election has ended;
 - the other io workers use an outlook only while the first one keeps confirming it.
 """
 
@@ -139,6 +140,8 @@ class ServiceWatch:
         self._refusing_until_s: dict[str, float] = {}
         self._me = ""
         self._shards: Sequence[Shard] = ()
+        self._members: dict[str, str] = {}  # by peer address, which is empty for this node
+        self._masters: tuple[str, ...] = ()  # they stay during a failover
         self._looked_s = -math.inf
         self._seen: Sequence[ShardView] = ()  # at that time
         self._blocked_s = math.inf  # since when there is an obstacle
@@ -150,6 +153,10 @@ class ServiceWatch:
 
     def swap(self, topology: Topology) -> None:
         self._me, self._shards = member_of(topology.local), shards_of(topology.local_dc)
+        nodes = (node for rack in topology.local_dc.racks for node in rack.nodes)
+        before, self._members = self._members, {"" if one.is_local else one.address: member_of(one) for one in nodes}
+        readers = [one.member for one in self.outlook.peers if one.is_reader]
+        self._masters = tuple(serving.masters_after_change(self._masters, readers, before, self._members))
 
     def start(self) -> None:
         """Call it once the node knows whether it runs the log. Before that, an empty node would look synced."""
@@ -300,12 +307,12 @@ class ServiceWatch:
         if self.state in (NodeState.STANDBY, NodeState.WRITES_ONLY):
             return f"this node is {self.state.name}", ()
         if obstacle is None:
-            self._blocked_s = math.inf
-            return "", tuple(serving.masters_of(views, me, self._refusing))
+            self._blocked_s, self._masters = math.inf, tuple(serving.masters_of(views, me, self._refusing))
+            return "", self._masters
         self._blocked_s = min(self._blocked_s, self._looked_s)
         patience_s = self._patience_s(obstacle) if self.outlook.obstacle != STARTING else START_S
         if self.outlook.obstacle in ("", STARTING) and self._looked_s < self._blocked_s + patience_s:
-            return self.outlook.obstacle, self.outlook.masters
+            return self.outlook.obstacle, () if self.outlook.obstacle else self._masters
         return obstacle.text, ()
 
     def _patience_s(self, obstacle: Obstacle) -> float:

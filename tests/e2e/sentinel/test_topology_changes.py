@@ -1,13 +1,14 @@
 """Sentinel clients while nodes are added and removed."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.kit.cluster import Cluster
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.scenarios.moves import PATIENT, address, begin, change, order
-from tests.kit.sentinel import SERVICE, ask, fields, named_master, open_sentinel_ports
+from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports
 
 
 def test_sentinels_name_the_members_after_each_change(nodes, block):
@@ -39,3 +40,24 @@ def test_sentinels_name_the_members_after_each_change(nodes, block):
                 time.sleep(0.01)
     wait_for(lambda: all_name(old), 60, "the remaining nodes to be named")
     assert named_master(new) is None
+
+
+def test_a_master_is_named_throughout_a_change_at_a_quorum_level(nodes):
+    conf = {**PATIENT, "read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+    members = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **conf)
+    open_sentinel_ports(members)
+    cluster = Cluster(members)
+    cluster.start()
+    cluster.wait_leading()
+    leader = cluster.leader_of(b"k")
+    asked = next(node for node in members if node is not leader)
+    wait_for(lambda: named_master(asked) == leader.host, 60, "the leader to be named")
+    with Resp(asked.host, SENTINEL_PORT, 60) as subscriber, ThreadPoolExecutor(1) as pool:
+        subscriber.call("SUBSCRIBE", "+switch-master")
+        changing = pool.submit(change, asked, remove=[leader])
+        while not changing.done():
+            assert named_master(asked)
+            time.sleep(0.01)
+        changing.result()
+        _, old, _, new, _ = subscriber.reply()[2].decode().split()
+        assert old == leader.host != new

@@ -35,6 +35,13 @@ def test_a_shard_that_is_down_stops_only_the_smaller_side():
     assert serving.obstacle_of([view(FIRST, "ab"), view(SECOND, "")]) is not None
 
 
+def test_after_a_topology_change_the_masters_are_members_under_their_new_names():
+    before, after = {"1": "a", "2": "b", "3": "c"}, {"2": "b.1", "3": "c.1", "4": "d.1"}
+    assert serving.masters_after_change("b", "abc", before, after) == ["b.1"]
+    assert serving.masters_after_change("a", "ac", before, after) == ["c.1"]
+    assert serving.masters_after_change("a", "a", before, after) == ["b.1", "c.1", "d.1"]
+
+
 def test_the_master_of_one_shard_is_its_leader():
     assert serving.masters_of([view(FIRST, "bac")], "a") == ["b"]
 
