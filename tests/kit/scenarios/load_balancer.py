@@ -23,8 +23,9 @@ def haproxy(nodes: Sequence[Node]) -> Iterator[str]:
             text = text.replace(f" 10.0.0.{number}:", f" {node.host}:")
         assert "10.0.0." not in text
         path = Path(folder, "haproxy.cfg")
-        path.write_text(text.replace("127.0.0.1:", f"{host}:").replace("maxconn 10000", "maxconn 100"))
-        with subprocess.Popen(["haproxy", "-q", "-db", "-f", path], preexec_fn=die_with_parent) as process:
+        path.write_text(text.replace("127.0.0.1:", f"{host}:"))
+        command = ["prlimit", "--nofile=1024", "haproxy", "-q", "-db", "-f", str(path)]  # fewer than `maxconn` needs
+        with subprocess.Popen(command, preexec_fn=die_with_parent) as process:
             try:
                 wait_for(lambda: Resp(host, PORT).close() is None, 30, "HAProxy to listen")
                 yield host
