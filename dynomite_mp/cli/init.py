@@ -14,6 +14,7 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import ConfigError
 from dynomite_mp.local_cluster.addresses import PEER_PORT
 
+INSTALLED_CONF = "/etc/dynomite-mp.yml"
 DIRECTORY = click.Path(file_okay=False, path_type=Path)
 
 
@@ -81,8 +82,9 @@ def next_steps_to_add(directory: Path, files: Mapping[str, str]) -> str:
     addresses = (Address(name.removesuffix(".yml"), PEER_PORT) for name in files)
     return (
         "".join(f"{directory / name}\n" for name in files)
-        + "\nInstall and start each new node like the others, with the same secrets. Then run this on a member:\n"
-        + f"  dynomite-mp topology apply {' '.join(f'--add {shlex.quote(str(one))}' for one in addresses)}"
+        + "\nInstall and start each new node like the others, with the same secrets. Then run this on a member as root:\n"
+        + f"  dynomite-mp topology apply --conf {INSTALLED_CONF} "
+        + " ".join(f"--add {shlex.quote(str(one))}" for one in addresses)
     )
 
 
@@ -92,7 +94,7 @@ def next_steps(directory: Path, files: Mapping[str, str], secrets_dir: Path) -> 
     if any(name.startswith(f"{folder}/") for name in files):
         commands.append(f"install -D -o dynomite-mp -m 400 -t {target} {folder}/*")
     commands += [
-        "install -m 644 HOST.yml /etc/dynomite-mp.yml",
+        f"install -m 644 HOST.yml {INSTALLED_CONF}",
         f"install -m 644 {host_list.UNIT} /etc/systemd/system/",
         "systemctl enable --now dynomite-mp",
     ]

@@ -130,7 +130,8 @@ def test_flags_open_the_sentinel_port_and_turn_on_cluster_mode(init, directory):
 def test_an_added_node_has_the_settings_of_the_members_and_joins_them(init, directory, given, hash_name):
     init(*SIX[:3], "--sentinel", "--config", "stats_listen=127.0.0.1:22222", *given)
     result = init("--add", "rack2/db4.example")
-    assert result.exit_code == 0 and "topology apply --add db4.example:8101" in result.output
+    assert result.exit_code == 0
+    assert "topology apply --conf /etc/dynomite-mp.yml --add db4.example:8101" in result.output
     member, *_, new = configs(directory).values()
     assert (new.datacenter, new.rack, new.hash, new.cluster_key) == ("dc1", "rack2", hash_name, member.cluster_key)
     assert [one.host for one in new.join] == SIX[:3] and not new.dyn_seeds
