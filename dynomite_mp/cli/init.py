@@ -82,7 +82,7 @@ def next_steps_to_add(directory: Path, files: Mapping[str, str]) -> str:
     addresses = (Address(name.removesuffix(".yml"), PEER_PORT) for name in files)
     return (
         "".join(f"{directory / name}\n" for name in files)
-        + "\nInstall and start each new node like the others, with the same secrets. Then run this on a member as root:\n"
+        + "\nInstall and start each new node like the others, with the same secrets. Then, as root on a member:\n"
         + f"  dynomite-mp topology apply --conf {INSTALLED_CONF} "
         + " ".join(f"--add {shlex.quote(str(one))}" for one in addresses)
     )
