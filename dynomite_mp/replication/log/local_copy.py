@@ -219,18 +219,16 @@ class LocalCopy:
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
+            self.ballot.clock_ms,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
         self.promise(is_partly_synced=self.remains is Remains.PART)
 
-    def save_clock(self) -> Job[None]:
-        """Move what the ballot says about the clock into the record."""
-        noted_ms = self.ballot.clock_ms
-        yield from self.save()
-        if noted_ms == self.ballot.clock_ms:
-            self.promise(clock_ms=0)
+    def note_jump(self, highest_ms: int) -> None:
+        """The ballot keeps this for good, because a datastore can keep its early expiries and lose any later record."""
+        self.promise(clock_ms=max(self.ballot.clock_ms + 1, highest_ms))
 
     def origins_with(self, deltas: Iterable[dict[int, int]]) -> dict[int, int]:
         origins = dict(self.origins)
@@ -259,7 +257,8 @@ class LocalCopy:
                 self.promise(base=self.ballot.base or record.base)
             self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
             self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
-            if max(record.clock_ms, self.ballot.clock_ms) > latest_ms:  # it may have run on for long
+            jump_ms = 0 if record.jump_ms == self.ballot.clock_ms else self.ballot.clock_ms
+            if max(record.clock_ms, jump_ms) > latest_ms:  # it may have run on for long
                 self.note_early_expiry(UNLIMITED)
             elif record.expired_ms:
                 self.note_early_expiry(record.expired_ms)
@@ -279,7 +278,7 @@ class LocalCopy:
         self.commit = min(self.commit, self.log.last)
         self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
-            yield from self.save_clock()
+            yield from self.save()
             address = sealed((self.datastore.address,))
             if self.datastore.address and self._disk.load("datastore") != address:
                 with suppress(OSError):  # a full disk is reported when an entry is appended

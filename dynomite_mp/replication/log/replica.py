@@ -281,8 +281,8 @@ class Replica:
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
             yield from self._note_what_it_may_lose()
-            if self._clock_error_us or self.copy.ballot.clock_ms:
-                yield from self.copy.save_clock()
+            if self._clock_error_us:
+                yield from self.copy.save()
             if self._has_foreign_log and self.copy.has_position and not (yield from self.copy.has_keys()):
                 self.copy.mark_lost(Remains.NOTHING)  # it has nothing to give up, so it joins the other log
         elif not (yield from self.copy.has_keys()):
@@ -557,7 +557,14 @@ class Replica:
             self._set_readable(False)
         if is_news:  # the node may stop before its datastore takes another record
             self._noted_jumps = self._around.clock_jumps
-            copy.promise(clock_ms=max(copy.ballot.clock_ms, now_ms, self._around.stepped_back_from_ms))
+            self._chores.append(self._after_jump())
+            copy.note_jump(max(now_ms, self._around.stepped_back_from_ms))
+
+    def _after_jump(self) -> Job[None]:
+        """It runs before any write or reload, because memcached gets distant deadlines by its own clock, whose
+        difference from the node's has changed."""
+        yield from self.copy.datastore.check()
+        yield from self.copy.save()
 
     def _meet_other_log(self) -> None:
         """A majority has started another log for this shard. Only an empty replica can join it."""

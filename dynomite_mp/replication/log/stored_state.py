@@ -40,6 +40,8 @@ class Record(NamedTuple):
     """That of the ballot, or -1 for a founder. A merge changes keys without entries, so no replay repeats it."""
     may_have_evicted: bool = False
     """As in the ballot, for the same reason."""
+    jump_ms: int = 0
+    """The ballot's `clock_ms` when this record was written. If that is another one now, the record predates a jump."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 
@@ -71,7 +73,7 @@ class Ballot:
     has_lost_writes: bool = False
     """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
     clock_ms: int = 0
-    """The highest reading around a jump of the machine's clock, until the Record has it."""
+    """At least the highest reading around any jump of the machine's clock. It rises with every jump."""
     is_partly_synced: bool = False
     """As in the Record, which the datastore can lose while it keeps the keys."""
     may_have_evicted: bool = False

@@ -21,6 +21,8 @@ from tests.kit.wall_clock import give_own_clock, set_clock
 
 pytestmark = pytest.mark.slow
 EXTERNAL_PORT = 6390
+DAY_S = 86_400
+AHEAD, RELOADED = "ahead of the others", "the keys with deadlines are reloaded"
 
 
 @pytest.fixture(scope="module")
@@ -117,10 +119,10 @@ def test_a_follower_that_was_away_while_fields_expired_ends_with_the_leaders_fie
         assert [stored(victim, "HGET", key, "f") for key in commands] == expected
 
 
-def test_a_memcached_whose_nodes_clock_was_behind_gets_the_right_deadlines():
-    def seconds_left(node):
+def test_a_memcached_whose_nodes_clock_was_wrong_gets_the_right_deadlines():
+    def seconds_left(node, key=b"lock"):
         with Text(node.runtime_dir / "datastore.sock") as store:
-            return int(store.call(b"mg lock t").partition(b" t")[2] or 0)
+            return int(store.call(b"mg %b t" % key).partition(b" t")[2] or 0)
 
     def prepare(nodes):
         for node in nodes:
@@ -134,6 +136,19 @@ def test_a_memcached_whose_nodes_clock_was_behind_gets_the_right_deadlines():
         wait_for(lambda: seconds_left(victim) > 3600 and "behind the others" in victim.log(), 30, "a wrong deadline")
         set_clock(victim, 0)
         wait_for(lambda: 0 < seconds_left(victim) <= 601, 30, "the right deadline")
+
+        with Text(leader.host) as client:  # memcached gets a deadline beyond 30 days by its own clock
+            assert client.call(b"add far 0 %d 1\r\nv" % (time.time() + 90 * DAY_S)) == b"STORED\r\n"
+        wait_for(lambda: seconds_left(victim, b"far"), 30, "the item")
+        for _ in range(3):  # the replica's regular check, once a second, may happen to precede the reload
+            reports = victim.log().count(AHEAD)
+            set_clock(victim, 365 * DAY_S)
+            wait_for(lambda reports=reports: victim.log().count(AHEAD) > reports, 30, "the wrong clock")
+            time.sleep(1.1)
+            reloads = victim.log().count(RELOADED)
+            set_clock(victim, 0)
+            wait_for(lambda reloads=reloads: victim.log().count(RELOADED) > reloads, 30, "the reload")
+            assert 89 * DAY_S < seconds_left(victim, b"far") < 91 * DAY_S
 
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])

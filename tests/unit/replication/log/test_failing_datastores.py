@@ -112,6 +112,31 @@ def test_a_replay_after_a_deadline_deletes_no_key_silently(has_whole_replica, is
     assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported
 
 
+@pytest.mark.parametrize("is_corrected_first", [False, True])
+def test_a_datastore_that_keeps_its_early_expiries_and_loses_all_later_writes_reloads_the_keys(is_corrected_first):
+    world = started()
+    leader, victim, _ = leader_first(world)
+    ask(leader, "SET", "session", "v", "PX", "100000", **QUORUM)
+    for ahead_s in (3600, 120):  # the second jump stays below the first one's reading
+        world.run(0.5)
+        victim.clock_offset_us = ahead_s * 1_000_000
+        victim.store.execute([b"SCAN", b"0"], victim.wall_us() // 1000)
+        on_disk = victim.store.snapshot()
+        assert b"session" not in on_disk.values
+        world.run(1.5)
+        victim.clock_offset_us *= not is_corrected_first
+        world.run(1.5)
+        victim.kill()
+        victim.store.keys, victim.has_crashed, victim.clock_offset_us = on_disk, True, 0
+        victim.start()
+        settle(world)
+        assert stored(victim, "session") == b"v"
+    victim.kill()
+    victim.start()
+    world.run(0.5, lambda: replica_of(victim).status().is_open)
+    assert not replica_of(victim).copy.expiry_doubts
+
+
 def test_a_replica_that_stops_evicting_reloads_what_it_has_evicted():
     world = started()
     leader, victim, _ = leader_first(world)
