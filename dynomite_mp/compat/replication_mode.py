@@ -253,7 +253,7 @@ class ReplicationMode:
             self.fanout.state.write_gate = gate
             self._path.want_turn()
         if switch.has_log:
-            self._log.seniors = ranked if switch.phase is Phase.SWITCHED else []
+            self._log.preferred = ranked if switch.phase is Phase.SWITCHED else []
             self._set_mode(Mode(has_log=True))
             return
         assert self._topology is not None

@@ -30,12 +30,12 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import RESERVED, Write
-from dynomite_mp.protocol.log.messages import Fetch, Keys, Outline, Values, frame_of
+from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values, frame_of
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting
 
 log = logging.getLogger("dynomite_mp.io")
@@ -85,8 +85,8 @@ class Asked(NamedTuple):
 class Copier:
     """Belongs to the replica, so that it outlives the follower of one epoch."""
 
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, source: "Source") -> None:
-        self._around = around
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: "Source") -> None:
+        self._env = env
         self._shard = shard
         self._copy = copy
         self._own_source = source
@@ -97,7 +97,7 @@ class Copier:
         self._place: Place = 0, 0
         self._scan = 0
         self._leader = self._source = ""
-        self._outline = Outline(0, (), 0, 0, 0)
+        self._log_info = LogInfo(0, (), 0, 0, 0)
         self._failures = 0
         self._asked: Asked | None = None
         self._arrived: deque[tuple[Asked, Values]] = deque()
@@ -128,7 +128,7 @@ class Copier:
         self.start(Goal.NONE)
 
     def _scan_anew(self, passes: Sequence[Pass]) -> None:
-        self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._around.host.nonce(), None
+        self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._env.host.nonce(), None
         self._pager.begin_scan()
         self._arrived.clear()
 
@@ -136,11 +136,11 @@ class Copier:
         """Begin again, because keys may have moved behind the scan. What is already copied stays."""
         self._scan_anew(FULL)
 
-    def follow(self, leader: str, outline: Outline) -> None:
+    def follow(self, leader: str, log_info: LogInfo) -> None:
         """Take note that the replica's log is now a prefix of this leader's."""
-        has_cursors = self._source and self._around.peers.is_current(self._source)  # version 1 does not check them
-        is_same = (leader, outline.epoch) == (self._leader, self._outline.epoch)
-        self._leader, self._outline, self._moved_ms = leader, outline, self._around.now_ms
+        has_cursors = self._source and self._env.peers.is_current(self._source)  # version 1 does not check them
+        is_same = (leader, log_info.epoch) == (self._leader, self._log_info.epoch)
+        self._leader, self._log_info, self._moved_ms = leader, log_info, self._env.now_ms
         if self._source and not (is_same or (has_cursors and (self.goal is Goal.SYNC or self._source == leader))):
             self._leave_source()
 
@@ -155,10 +155,10 @@ class Copier:
     def _choose_source(self) -> str:
         """A sync prefers a follower, because reading a large value blocks the source. A replica that counts towards
         commits asks only the leader, because it holds back entries while it waits."""
-        peers, status = self._around.peers, self._around.peers.status_of(self._leader, self._shard.name)
+        peers, status = self._env.peers, self._env.peers.status_of(self._leader, self._shard.name)
         others = []
         if self.goal is Goal.SYNC and status and peers.is_current(self._leader) and not self._copy.datastore.evicts:
-            others = [one for one in status.in_sync if one not in (self._leader, self._around.me)]
+            others = [one for one in status.in_sync if one not in (self._leader, self._env.me)]
         sources = [*filter(peers.is_current, others), self._leader]
         return sources[self._failures % len(sources)]
 
@@ -174,7 +174,7 @@ class Copier:
             self._reloaded = {}
         if not (dirty or self._arrived or at < len(self._passes)):
             return None
-        if self._asked is None and len(self._arrived) < 2 and self._around.now_ms >= self._again_ms:
+        if self._asked is None and len(self._arrived) < 2 and self._env.now_ms >= self._again_ms:
             dirty_most = self._pager.page_keys if self._copy.has_position else PAGE_KEYS_MOST
             wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most
             if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
@@ -199,8 +199,8 @@ class Copier:
 
     def _is_usable(self, values: Values) -> bool:
         """Whether the entry at which they were read is in the leader's log, and not yet passed here."""
-        outline, term = self._outline, values.epoch if values.term is None else values.term
-        leaders = next((own for own, first in reversed(outline.terms) if first <= values.seq), 0)
+        log_info, term = self._log_info, values.epoch if values.term is None else values.term
+        leaders = next((own for own, first in reversed(log_info.terms) if first <= values.seq), 0)
         return values.seq >= self._copy.log.last and term == leaders
 
     def _ask_about_own(self, scan: Pass) -> Job[None]:
@@ -219,15 +219,15 @@ class Copier:
         scan, self._source = self._passes[place[0]] if place else Pass(), self._source or self._choose_source()
         skip = () if cursor is None else self._pager.skipped(self._copy.dirty)
         fetch = Fetch(
-            0, self._around.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
+            0, self._env.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
             self._scan, scan.which, scan.bound, skip, scan.only_missing,
         )  # fmt: skip
-        self._asked, self._moved_ms = Asked(fetch, place, own), self._around.now_ms
+        self._asked, self._moved_ms = Asked(fetch, place, own), self._env.now_ms
         self._send(fetch)
 
     def _send(self, fetch: Fetch) -> None:
-        after, self._sent_ms = self.last_to_apply, self._around.now_ms
-        self._around.send(self._source, self._shard.name, fetch._replace(epoch=self._outline.epoch, after=after))
+        after, self._sent_ms = self.last_to_apply, self._env.now_ms
+        self._env.send(self._source, self._shard.name, fetch._replace(epoch=self._log_info.epoch, after=after))
 
     def _advance(self, cursor: Cursor | None, page: Sequence[Write]) -> None:
         self._place = (self._place[0] + 1, 0) if cursor is None else (self._place[0], cursor)
@@ -239,16 +239,16 @@ class Copier:
         self._pager.resize(page, keys_most)
 
     def tick(self) -> None:
-        around, asked = self._around, self._asked
+        env, asked = self._env, self._asked
         if asked is None:
             return
-        if (received_ms := around.bulk.received_ms(self._source, (self._shard.name, VALUES))) > self._moved_ms:
+        if (received_ms := env.bulk.received_ms(self._source, (self._shard.name, VALUES))) > self._moved_ms:
             self._moved_ms, self.progress = received_ms, self.progress + 1
-        patience_ms = 2 * (around.heartbeat_ms if around.peers.is_current(self._source) else around.limits.silence_ms)
-        is_stalled = around.now_ms > self._moved_ms + around.limits.timeout_ms * (1 + self._failures)
-        if self._source != self._leader and (is_stalled or around.peers.all[self._source].has_ended):
+        patience_ms = 2 * (env.heartbeat_ms if env.peers.is_current(self._source) else env.limits.silence_ms)
+        is_stalled = env.now_ms > self._moved_ms + env.limits.timeout_ms * (1 + self._failures)
+        if self._source != self._leader and (is_stalled or env.peers.all[self._source].has_ended):
             self._fail("it makes no progress")
-        elif around.now_ms > max(self._sent_ms, self._moved_ms) + patience_ms:
+        elif env.now_ms > max(self._sent_ms, self._moved_ms) + patience_ms:
             self._send(asked.fetch)
 
     def _fail(self, why: str) -> None:
@@ -267,7 +267,7 @@ class Copier:
         values, self._asked, self.progress = whole, None, self.progress + 1
         if values.is_void:
             if asked.fetch.which == Keys.CHANGED:
-                self._around.host.count("log_full_syncs")
+                self._env.host.count("log_full_syncs")
                 self._passes = FULL
             self._fail("the source cannot continue its scan")
             return
@@ -282,18 +282,18 @@ class Copier:
         copy, (asked, values) = self._copy, self._arrived[0]
         keys = [key for write in values.writes for key in write[2] if write[2][0] != FUNCTIONS]
         self._own_source.note_reloaded(keys)
-        if values.clock_ms > self._around.wall_ms() + 2 * self._around.limits.skew_ms:
+        if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
         if self._arrived and self._arrived[0][0] is asked:
             self._arrived.popleft()
-        self._around.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))
-        self._around.host.on_written(keys)
+        self._env.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))
+        self._env.host.on_written(keys)
         if self.is_scanning:
             self._pager.note_large(values.writes)
         self._pager.note_refused(refused, copy.refusal, were_portable=asked.fetch.is_portable)
         if self.trouble:
-            self._again_ms = self._around.now_ms + RETRY_MS
+            self._again_ms = self._env.now_ms + RETRY_MS
 
 
 # ---- the source
@@ -312,8 +312,8 @@ class Scan:
 class Source:
     """Answers the other replicas' Fetch messages, whether this replica leads or follows, and reads for moves."""
 
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
-        self._around = around
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
+        self._env = env
         self._name = shard.name
         self._copy = copy
         self.fetches: dict[str, Fetch] = {}
@@ -326,7 +326,7 @@ class Source:
     @property
     def keep_from(self) -> int:
         """The first entry that a move or a scan of the changed keys still needs."""
-        oldest_ms = self._around.now_ms - UNUSED_TIMEOUTS * self._around.limits.timeout_ms
+        oldest_ms = self._env.now_ms - UNUSED_TIMEOUTS * self._env.limits.timeout_ms
         self._scans = {member: scan for member, scan in self._scans.items() if scan.used_ms >= oldest_ms}
         self._retained = {reader: one for reader, one in self._retained.items() if one[1] >= oldest_ms}
         needed = (*(scan.keep_from for scan in self._scans.values()), *(seq for seq, _ in self._retained.values()))
@@ -339,11 +339,11 @@ class Source:
 
     @property
     def has_wrong_clock(self) -> bool:
-        return bool(self._around.clock_error_us())
+        return bool(self._env.clock_error_us())
 
     def retain(self, reader: str, seq: int) -> None:
         """Keep the log from that entry on, for a reader that is no replica."""
-        self._retained[reader] = seq, self._around.now_ms
+        self._retained[reader] = seq, self._env.now_ms
 
     def end_scans(self) -> None:
         """The datastore may have restarted, or is about to change without entries, so the cursors are void."""
@@ -356,7 +356,7 @@ class Source:
                 del self._scans[member]
 
     def on_fetch(self, member: str, fetch: Fetch) -> None:
-        is_on_its_way = self._around.bulk.is_sending(member, (self._name, VALUES))
+        is_on_its_way = self._env.bulk.is_sending(member, (self._name, VALUES))
         if fetch.number != self._reading and not (is_on_its_way and self._answered.get(member) == fetch.number):
             self.fetches[member] = fetch
 
@@ -372,38 +372,38 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
-        around, self._reading, began_ms = self._around, fetch.number, self._around.now_ms
+        env, self._reading, began_ms = self._env, fetch.number, self._env.now_ms
         if began_ms > self._slow_until_ms:
             self._slow_ms = 0.0
 
         def send(part: Values) -> None:
-            around.bulk.add(member, (self._name, VALUES), frame_of(around.me, [(self._name, part)]), around.now_ms)
+            env.bulk.add(member, (self._name, VALUES), frame_of(env.me, [(self._name, part)]), env.now_ms)
 
-        if (values := (yield from self.read(member, fetch))) and around.peers.is_current(member):
+        if (values := (yield from self.read(member, fetch))) and env.peers.is_current(member):
             yield from self.send_in_parts(values, send)
         elif values:
-            around.send(member, self._name, values)
+            env.send(member, self._name, values)
         self._reading, self._answered[member] = 0, fetch.number
-        if (took_ms := around.now_ms - began_ms) > self._slow_ms:
-            self._slow_ms, self._slow_until_ms = took_ms, around.now_ms + UNUSED_TIMEOUTS * took_ms
+        if (took_ms := env.now_ms - began_ms) > self._slow_ms:
+            self._slow_ms, self._slow_until_ms = took_ms, env.now_ms + UNUSED_TIMEOUTS * took_ms
 
     def read(self, reader: str, fetch: Fetch, owns: Owns = None) -> Job[Values | None]:
         """Read at the end of the log. A scan lists only the keys that `owns` accepts.
 
         Return None after a jump of the clock, because the datastore may have taken keys for expired that are not."""
-        around, copy, jumps, was_early = self._around, self._copy, self._around.clock_jumps, self._copy.expires_early
+        env, copy, jumps, was_early = self._env, self._copy, self._env.clock_jumps, self._copy.expires_early
         values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
         elif page := (yield from self._small_page(reader, fetch, owns)):
             keys = [key for key in page[1] if key not in fetch.skip] if fetch.skip else page[1]
-            writes = yield from copy.datastore.page_values(keys, fetch.is_portable, around.wall_ms())
+            writes = yield from copy.datastore.page_values(keys, fetch.is_portable, env.wall_ms())
             values = values._replace(writes=writes, cursor=page[0])
         else:
             values = values._replace(is_void=True)
-        yield from copy.read_datastore_clock(around.limits.skew_ms, is_repeated=True)
-        has_jumped = jumps != around.clock_jumps or copy.expires_early > was_early
-        return None if has_jumped else values._replace(clock_ms=around.wall_ms())
+        yield from copy.read_datastore_clock(env.limits.skew_ms, is_repeated=True)
+        has_jumped = jumps != env.clock_jumps or copy.expires_early > was_early
+        return None if has_jumped else values._replace(clock_ms=env.wall_ms())
 
     def send_in_parts(self, answer: Answer, send: Callable[[Answer], None]) -> Job[None]:
         parts = list(in_parts(answer.writes)) if answer.writes else [answer.writes]
@@ -418,7 +418,7 @@ class Source:
             keys = yield from datastore.missing(keys)
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
             keys = keys[: (yield from fitting(datastore, keys))]
-        writes = yield from datastore.page_values(keys, fetch.is_portable, self._around.wall_ms())
+        writes = yield from datastore.page_values(keys, fetch.is_portable, self._env.wall_ms())
         if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
@@ -436,7 +436,7 @@ class Source:
 
     def _page(self, member: str, fetch: Fetch) -> Job[tuple[Cursor | None, list[bytes]] | None]:
         """Return the next cursor and the keys, or None if the scan is void."""
-        copy, scan, now_ms = self._copy, self._scans.get(member), self._around.now_ms
+        copy, scan, now_ms = self._copy, self._scans.get(member), self._env.now_ms
         if scan is None or scan.id != fetch.scan:
             if fetch.cursor and fetch.scan:
                 return None

@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from dynomite_mp.protocol.log.messages import Contents, Status
+from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.shards import Shard
 
 BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
@@ -50,8 +50,8 @@ class Obstacle(NamedTuple):
 
 def view_with_log(shard: Shard, statuses: Mapping[str, Status], *, needs_quorum: bool) -> ShardView:
     """`statuses` are those of the reachable replicas."""
-    leader = max(statuses, key=lambda one: (statuses[one].term > 0, abs(statuses[one].term)), default="")
-    leading = statuses[leader] if leader and statuses[leader].term else None
+    leader = max(statuses, key=lambda one: (statuses[one].role, abs(statuses[one].term)), default="")
+    leading = statuses[leader] if leader and statuses[leader].role else None
     lags_ms = {member: lag_ms for member, _, lag_ms in leading.lags} if leading else {}
     in_sync = (leader, *leading.in_sync) if leading else ()
     replicas = []
@@ -63,7 +63,7 @@ def view_with_log(shard: Shard, statuses: Mapping[str, Status], *, needs_quorum:
     can_elect = sum(status.is_open for status in statuses.values()) >= (shard.majority if needs_quorum else 1)
     if leading is None:
         return ShardView(shard, replicas, False, can_elect)
-    is_served = not needs_quorum or (leading.term > 0 and leading.has_quorum)
+    is_served = not needs_quorum or (leading.role is Role.LEADER and leading.has_quorum)
     return ShardView(shard, replicas, is_served, can_elect, leader, leading.epoch)
 
 

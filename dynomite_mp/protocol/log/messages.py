@@ -50,6 +50,19 @@ Asked = tuple[str, int, Request]
 """The node that has sent a request, its origin, and the request."""
 
 
+class Role(IntEnum):
+    """Which requests a replica takes."""
+
+    FOLLOWER = 0  # none; it may also be a candidate, or have no leader
+    ISOLATED_LEADER = 1  # those at DC_ONE, while nobody can be elected
+    LEADER = 2
+
+
+def role_of(term: int) -> Role:
+    """Return the role with that term. An isolated leader draws a negative one, so that it can never be an epoch."""
+    return Role.LEADER if term > 0 else Role.ISOLATED_LEADER if term else Role.FOLLOWER
+
+
 class Contents(IntEnum):
     """How a datastore's keys relate to its replica's log."""
 
@@ -174,6 +187,10 @@ class Status(NamedTuple):
     is_member: bool = True
     """It knows the highest epoch that it can have voted in. Until then it follows nobody."""
 
+    @property
+    def role(self) -> Role:
+        return role_of(self.term)
+
 
 class Heartbeat(NamedTuple):
     boot: int
@@ -210,13 +227,13 @@ class Vote(NamedTuple):
 
 
 class Follow(NamedTuple):
-    """Asks the leader for an Outline."""
+    """Asks the leader for an LogInfo."""
 
     epoch: int
     number: int
 
 
-class Outline(NamedTuple):
+class LogInfo(NamedTuple):
     """The shape of the leader's log, from which a follower finds where its own log diverged."""
 
     epoch: int
@@ -225,7 +242,7 @@ class Outline(NamedTuple):
     first: int
     last: int
     number: int
-    """Of the Follow that it answers, or 0. An older outline would make the follower drop acknowledged entries."""
+    """Of the Follow that it answers, or 0. An older answer would make the follower drop acknowledged entries."""
     base: int = 0
     """That of the leader's ballot."""
     known_after: int | None = None
@@ -410,11 +427,11 @@ class RemoteValues(NamedTuple):
 
 
 Message = (
-    Heartbeat | Relay | VoteRequest | Vote | Follow | Outline | Append | Ack | Fetch | Values | Requests | Replies
+    Heartbeat | Relay | VoteRequest | Vote | Follow | LogInfo | Append | Ack | Fetch | Values | Requests | Replies
     | Touch | Part | Receipt | Inquiry | Held | Decide | Busy | RemoteFetch | RemoteValues
 )  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
-    Heartbeat, Relay, VoteRequest, Vote, Follow, Outline, Append, Ack, Fetch, Values, Requests, Replies, Touch,
+    Heartbeat, Relay, VoteRequest, Vote, Follow, LogInfo, Append, Ack, Fetch, Values, Requests, Replies, Touch,
     Part, Receipt, Inquiry, Held, Decide, Busy, RemoteFetch, RemoteValues,
 )  # fmt: skip
 COMPRESSED_BYTES_LEAST: Final = 128

@@ -37,9 +37,9 @@ from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -79,16 +79,16 @@ class Round:
 
 class CatchUp:
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, positions: Positions, shippers: Sequence[Shipper]
+        self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions, shippers: Sequence[Shipper]
     ) -> None:
-        self._around = around
+        self._env = env
         self._name = shard.name
         self._copy = copy
         self._positions = positions
         self._shippers = {one.remote.place: one for one in shippers}
         self._round: Round | None = None
-        self._began_ms = self._busy_ms = around.now_ms
-        self._heard_ms = dict.fromkeys(self._shippers, around.now_ms)
+        self._began_ms = self._busy_ms = env.now_ms
+        self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
         self._blocked: list[Shipper] = []
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
@@ -98,7 +98,7 @@ class CatchUp:
 
     def begin(self) -> Job[None]:
         self._has_served = self._is_new and (yield from self._copy.has_keys())
-        self._began_ms = self._around.now_ms
+        self._began_ms = self._env.now_ms
 
     @property
     def _is_new(self) -> bool:
@@ -123,16 +123,16 @@ class CatchUp:
         return sources[0].remote.datacenter if sources else "another datacenter"
 
     def is_absent(self, place: int) -> bool:
-        return self._around.now_ms > self._heard_ms[place] + ABSENT_SILENCES * self._around.limits.silence_ms
+        return self._env.now_ms > self._heard_ms[place] + ABSENT_SILENCES * self._env.limits.silence_ms
 
     def may_hear_more(self) -> bool:
         silent = (member for one in self._shippers.values() if not one.status for member in one.remote.shard.members)
-        return not all(self._around.peers.all[member].has_ended for member in silent)
+        return not all(self._env.peers.all[member].has_ended for member in silent)
 
     # ---- what the shard needs
 
     def reconsider(self) -> None:
-        now_ms = self._around.now_ms
+        now_ms = self._env.now_ms
         heard = {place: now_ms for place, one in self._shippers.items() if one.status}
         if any(map(self.is_absent, heard)):  # a partition has ended, so the others may be about to return too
             heard = dict.fromkeys(self._shippers, now_ms)
@@ -161,7 +161,7 @@ class CatchUp:
 
     @property
     def _is_early(self) -> bool:
-        is_soon = self._around.now_ms < self._began_ms + MEET_SILENCES * self._around.limits.silence_ms
+        is_soon = self._env.now_ms < self._began_ms + MEET_SILENCES * self._env.limits.silence_ms
         return is_soon and self.may_hear_more()
 
     def _needs_fill(self, sources: dict[Shipper, RemoteStatus]) -> bool:
@@ -224,7 +224,7 @@ class CatchUp:
         for origin in filter(self._has_gone, remote_origins(origins)):
             clock = max(origins.get(slot(Slot.CLOCK, origin), 0), origins.get(slot(Slot.PAGE, origin), 0))
             sender = self._shippers.get(place_of(origin))
-            has_listener = len(self._around.remote) > 1 or (sender is not None and sender.status is not None)
+            has_listener = len(self._env.remote) > 1 or (sender is not None and sender.status is not None)
             if has_listener and clock > origins.get(slot(Slot.LEFT, origin), 0):
                 yield slot(Slot.LEFT, origin), clock
 
@@ -244,16 +244,16 @@ class CatchUp:
     # ---- an operator
 
     def diagnosis(self) -> Diagnosis | None:
-        around = self._around
+        env = self._env
         if self._has_begun_fill and self._round is None and all(map(self.is_absent, self._shippers)):
             absent = [member for one in self._shippers.values() for member in one.remote.shard.members]
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
-        if around.now_ms <= self._busy_ms + around.limits.timeout_ms:
+        if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
             return None
         names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
         choices = [
-            Choice(f"writes of {around.datacenter} that {one.remote.datacenter} lacks", leader=one.target[0])
+            Choice(f"writes of {env.datacenter} that {one.remote.datacenter} lacks", leader=one.target[0])
             for one in self._blocked
         ]
         return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
@@ -264,7 +264,7 @@ class CatchUp:
         self._gives_up |= bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
         for one in self._blocked if self._round is None else ():
             if order.leader in one.remote.shard.members:
-                self._around.host.count("log_incomplete_merges")
+                self._env.host.count("log_incomplete_merges")
                 self._start(Mode.REPLACES, [one])
 
     def new_origins(self) -> dict[int, int]:
@@ -285,7 +285,7 @@ class CatchUp:
         known = {origin for one in sources if one.status for origin in one.status.origins}
         known |= {one.status.origin for one in sources if one.status}
         self._round.keeps_keys = mode is Mode.FILLS and not remote_origins(self._copy.origins).keys() <= known
-        self._around.has_news = True
+        self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
     def next_job(self) -> Job[None] | None:
@@ -304,7 +304,7 @@ class CatchUp:
             return
         assert isinstance(own.cursor, int)
         own.own_after, keys = yield from self._copy.datastore.scan(own.cursor, 4 * PAGE_KEYS_MOST)
-        keys = list(filter(self._around.host.keys_in(own.sources[0][0].remote.shard), keys))
+        keys = list(filter(self._env.host.keys_in(own.sources[0][0].remote.shard), keys))
         if keys:
             self._ask(own, keys)
         elif own.own_after:
@@ -320,20 +320,20 @@ class CatchUp:
 
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
         shipper, (_, term) = own.sources[0]
-        have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._around.host.nonce()
+        have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._env.host.nonce()
         cursor, which = 0 if keys else own.cursor, own.passes[0].which
         own.fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
-        own.index, own.arrived, own.moved_ms = 0, {}, self._around.now_ms
+        own.index, own.arrived, own.moved_ms = 0, {}, self._env.now_ms
         self._send(own, own.fetch)
 
     def _send(self, own: Round, fetch: RemoteFetch) -> None:
         shipper, (member, _) = own.sources[0]
-        self._around.send(member, shipper.remote.shard.name, fetch)
+        self._env.send(member, shipper.remote.shard.name, fetch)
 
     def tick(self) -> None:
         """A page that is lost is asked for again. The patience doubles, because a large value may be on its way."""
-        own, patience_ms = self._round, PATIENCE_SILENCES * self._around.limits.silence_ms
-        if own and own.index not in own.arrived and self._around.now_ms > own.moved_ms + patience_ms * 2**own.failures:
+        own, patience_ms = self._round, PATIENCE_SILENCES * self._env.limits.silence_ms
+        if own and own.index not in own.arrived and self._env.now_ms > own.moved_ms + patience_ms * 2**own.failures:
             own.failures += own.fetch is not None
             own.fetch = None
 
@@ -388,12 +388,12 @@ class CatchUp:
 
     def finish(self) -> None:
         """The log has the last page."""
-        self._round, self._around.has_news = None, True
+        self._round, self._env.has_update = None, True
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:
         """Return whether that was the last page."""
         assert own.fetch is not None
-        own.index, own.moved_ms, own.failures = own.index + 1, self._around.now_ms, 0
+        own.index, own.moved_ms, own.failures = own.index + 1, self._env.now_ms, 0
         if values.cursor is not None:
             own.cursor = own.cursor if own.fetch.keys else values.cursor
             self._send(own, own.fetch._replace(until=own.index + PAGES_AHEAD, have={}, keys=(), is_credit=True))

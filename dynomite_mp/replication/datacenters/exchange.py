@@ -57,9 +57,9 @@ from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -69,21 +69,21 @@ SLICE_WRITES: Final = 256
 
 
 class Exchange:
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
-        self._around = around
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
+        self._env = env
         self._name = shard.name
         self._copy = copy
-        self._positions = positions = Positions(around, shard, copy)
-        self.shippers = [Shipper(around, shard, copy, positions, one) for one in positions.remote.values()]
+        self._positions = positions = Positions(env, shard, copy)
+        self.shippers = [Shipper(env, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}
-        self.history = MergeHistory(around, copy, around.host.disk(shard), positions)
-        self.catch_up = CatchUp(around, shard, copy, positions, self.shippers)
-        self._supplier = Supplier(around, copy, positions)
+        self.history = MergeHistory(env, copy, env.host.disk(shard), positions)
+        self.catch_up = CatchUp(env, shard, copy, positions, self.shippers)
+        self._supplier = Supplier(env, copy, positions)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
-        self._rank = sorted([around.datacenter, *around.remote]).index(around.datacenter) % RANKS
+        self._rank = sorted([env.datacenter, *env.remote]).index(env.datacenter) % RANKS
         self._clock = self._quiet_bytes = self._written = self.last_sent = 0
-        self.homes = Homes(around, shard)
+        self.homes = Homes(env, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
         self._repeated: list[Asked] = []  # they are merged already, and only need a reply
@@ -136,15 +136,15 @@ class Exchange:
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
         that the other datacenters learn what they may forget."""
-        self._clock = (max(self._around.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
+        self._clock = (max(self._env.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
         writes = [one[4] for one in entry.operations if one[5] in (FROM_REMOTE, FROM_REMOTE_VALUE) or not one[4]]
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
-        self._around.has_news |= has_moved
+        self._env.has_update |= has_moved
         seen = {**self._positions.seen(origins), WRITTEN: self._written}
-        if has_news := has_moved or len(writes) < len(entry.operations):
+        if has_update := has_moved or len(writes) < len(entry.operations):
             self._written = entry.term << SEQ_BITS | entry.seq
-        if is_sent := is_sent or has_news or self._quiet_bytes >= QUIET_BYTES:
+        if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES:
             self._quiet_bytes, self.last_sent = 0, entry.seq
         return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
 
@@ -181,7 +181,7 @@ class Exchange:
         self.catch_up.reconsider()
         self.is_behind = self.is_behind and self._lacks_writes()
         if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
-            self._around.has_news = True
+            self._env.has_update = True
         self.ship()
 
     def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
@@ -199,12 +199,12 @@ class Exchange:
             self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
             if self._copy.origins.get(status.origin, 0) < missed or self.catch_up.coming or self._fork is not None:
                 return True
-        return self._around.now_ms < MEET_SILENCES * self._around.limits.silence_ms and self.catch_up.may_hear_more()
+        return self._env.now_ms < MEET_SILENCES * self._env.limits.silence_ms and self.catch_up.may_hear_more()
 
     def on_commit(self, *, is_urgent: bool) -> None:
         """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
         if not self._has_begun and self._fork is None and self._copy.commit >= self._begins_with:
-            self._has_begun = self._around.has_news = True
+            self._has_begun = self._env.has_update = True
         self._supplier.on_commit()
         if is_urgent or not all(one.is_waiting for one in self.shippers):
             self.ship()
@@ -277,7 +277,7 @@ class Exchange:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
             marks = dict((yield from history.look_up(page.place, values.seen, (row[0] for row in values.rows), floor)))
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
-        self._around.host.count("log_synced_keys", len(values.rows))
+        self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
         return arrivals, page, arrivals.take_copied(page, marks)
 
@@ -300,7 +300,7 @@ class Exchange:
         an entry. Nothing waits for a datacenter that no node can reach, or that has no leader."""
         if not (self._held or self._awaiting or self._repeated):
             return []
-        peers = self._around.peers
+        peers = self._env.peers
         relayed = {member for one in peers.routes for member in peers.all[one].hears_directly} - peers.routes.keys()
         reachable = {one.remote.place for one in self.shippers if one.status or relayed & set(one.remote.shard.members)}
         current = {one.remote.place: one.status.origin for one in self.shippers if one.status}
@@ -350,7 +350,7 @@ class Exchange:
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
-        return Arrivals(self._copy, self.history.window, own, self._around.host, absent, is_filling=is_filling)
+        return Arrivals(self._copy, self.history.window, own, self._env.host, absent, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
@@ -367,7 +367,7 @@ class Exchange:
         lacking = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
         is_early = any(place_of(one) in self._by_place for one in lacking)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
-        self._around.host.count("log_merged_writes", len(writes))
+        self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[1] if page else writes) for key in write[2])
         floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
         marks = yield from self.history.look_up(place, vector, keys, floor)
@@ -383,12 +383,12 @@ class Exchange:
             is_empty = origin not in known and (self.is_filling or not (yield from self._copy.has_keys()))
             sync = Sync.REPLACES if origin in known else Sync.FILLS if is_empty else Sync.ADDS
         origins[origin + 1] = sync_number(number, Sync.COMPLETE if is_last else sync)
-        self._around.host.count("log_synced_keys", len(values))
+        self._env.host.count("log_synced_keys", len(values))
         return arrivals.take_page(entry, values, sync)
 
     def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
-        owners = [(one.place, self._around.host.keys_in(one.shard)) for one in remote]
+        owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
         lacking = Lifetime.worst()
         return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
 

@@ -17,9 +17,9 @@ from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
 from dynomite_mp.replication.datacenters.homes import Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stream import Pending
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 
 class Sender(Protocol):
@@ -36,12 +36,12 @@ class Sender(Protocol):
 class Forwarding:
     """`local` coordinates the shard, and `far` the shards of the other datacenters."""
 
-    def __init__(self, around: Surroundings, local: Sender, remote: Sequence[Sender]) -> None:
-        self._around = around
-        self._commands = around.host.commands
+    def __init__(self, env: Environment, local: Sender, remote: Sequence[Sender]) -> None:
+        self._env = env
+        self._commands = env.host.commands
         self._local = local
-        self._remote = [(one, around.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
-        self.homes = Homes(around, local.shard)
+        self._remote = [(one, env.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
+        self.homes = Homes(env, local.shard)
         self.moves: dict[int, int] = {}
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
         self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
@@ -61,7 +61,7 @@ class Forwarding:
         """Returns whether one datacenter orders the write, and it is on its way there."""
         if level != AT_EVERY_DATACENTER and self.homes.rule_of(command) is None:
             return False
-        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         self._send_home(Pending(WRITE, level, protocol, command, [asker], deadline_ms=deadline_ms))
         return True
 
@@ -69,7 +69,7 @@ class Forwarding:
         found = self.homes.rule_of(pending.payload)
         home = self.homes.first if found is None else self.homes.home_of(*found, self.moves)
         pending.then = partial(self._on_reply, pending)
-        if home == self._around.datacenter:
+        if home == self._env.datacenter:
             self._local.enqueue(pending)
             return
         keys = self._commands.keys_of(pending.payload)
@@ -77,16 +77,16 @@ class Forwarding:
             if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
                 one.enqueue(pending)
                 return
-        self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+        self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
 
     def _on_reply(self, pending: Pending, reply: bytes, after: Sequence[int]) -> None:
         def give(*_: object) -> None:
-            self._around.host.reply(pending.askers[0], reply)
+            self._env.host.reply(pending.askers[0], reply)
 
         if reply == MOVED:
             self._moved.append(replace(pending, number=0))
         elif after and self._local.leader:
-            deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
             self._local.enqueue(Pending(AWAIT, AT_ANY, 0, after, deadline_ms=deadline_ms, then=give))
         else:
             give()
@@ -94,14 +94,14 @@ class Forwarding:
     def tick(self) -> None:
         moved, self._moved = self._moved, []
         for pending in moved:
-            if self._around.now_ms < pending.deadline_ms:
+            if self._env.now_ms < pending.deadline_ms:
                 self._send_home(pending)
             else:
-                self._around.host.reply(pending.askers[0], self._commands.error("no_home"))
+                self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
 
     def close(self) -> None:
         while self._moved:
-            self._around.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
+            self._env.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
 
     @property
     def has_stand_in(self) -> bool:
@@ -118,7 +118,7 @@ class Forwarding:
         """Of a request that has no leader here. Returns whether another datacenter has taken it."""
         if pending.then is not None or pending.kind not in (READ, WRITE):
             return False
-        if not (has_no_data or (self._around.limits.reads_remote and pending.kind == READ)):
+        if not (has_no_data or (self._env.limits.reads_remote and pending.kind == READ)):
             return False
         for one, owns in self._remote:
             if one.leader and all(map(owns, keys)):
@@ -159,7 +159,7 @@ class Forwarding:
     ) -> None:  # fmt: skip
         replies[at] = reply
         if all(replies):
-            self._around.host.reply(asker, merged(replies))
+            self._env.host.reply(asker, merged(replies))
 
     def _drop_answered(self) -> None:
         writes = self._failed_over
@@ -171,7 +171,7 @@ class Forwarding:
         self._drop_answered()
         if self._failed_over:
             return []
-        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         positions, self._stand_ins = [one.last_written for one in self._stand_ins if one.last_written], []
         self._awaits += len(positions)
         self.has_failed_over = self._awaits > 0
@@ -180,4 +180,4 @@ class Forwarding:
     def _on_merged(self, _reply: bytes, _after: Sequence[int]) -> None:
         self._awaits -= 1
         self.has_failed_over = bool(self._awaits or self._stand_ins)
-        self._around.has_news = True
+        self._env.has_update = True

@@ -13,8 +13,8 @@ from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME
 from dynomite_mp.replication.datacenters.origins import LOG_BITS, RemoteShard, overlaps
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 STREAMS: Final = "streams"
 """The rule for commands that write a stream. Its ids must rise, so only one datacenter can give them."""
@@ -28,19 +28,19 @@ def moves_in(origins: Mapping[int, int]) -> dict[int, int]:
 class Homes:
     """For the keys of one shard."""
 
-    def __init__(self, around: Surroundings, shard: Shard) -> None:
-        self._commands = around.host.commands
-        self._own = RemoteShard(around.datacenter, shard)
-        names = sorted([around.datacenter, *around.remote])
+    def __init__(self, env: Environment, shard: Shard) -> None:
+        self._commands = env.host.commands
+        self._own = RemoteShard(env.datacenter, shard)
+        names = sorted([env.datacenter, *env.remote])
         self.first = names[0]
         self._names = {zlib.crc32(name.encode()): name for name in names}
-        self.rules = {STREAMS: self.first, **dict(around.limits.homes)}
+        self.rules = {STREAMS: self.first, **dict(env.limits.homes)}
         """Each with its first home."""
-        self._tests = [(rule, _test_of(rule)) for rule, _ in around.limits.homes if rule != STREAMS]
+        self._tests = [(rule, _test_of(rule)) for rule, _ in env.limits.homes if rule != STREAMS]
         remote = [
-            RemoteShard(name, one) for name, shards in around.remote.items() for one in shards if overlaps(shard, one)
+            RemoteShard(name, one) for name, shards in env.remote.items() for one in shards if overlaps(shard, one)
         ]
-        self._shards = [(one.place, around.host.keys_in(one.shard)) for one in (self._own, *remote)]
+        self._shards = [(one.place, env.host.keys_in(one.shard)) for one in (self._own, *remote)]
 
     def rule_of(self, command: bytes) -> tuple[str, bytes] | None:
         """Of a write: the first rule that one of its keys has, and that key."""

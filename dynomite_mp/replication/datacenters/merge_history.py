@@ -20,9 +20,9 @@ from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joine
 from dynomite_mp.replication.datacenters.origins import is_base
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.window import Window
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Disk
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 UNREAD_MOST: Final = 8  # a merge may start when at most this many log entries are unread
 SLICE_ENTRIES_LEAST: Final = 4  # more than clients append between two slices
@@ -33,12 +33,12 @@ LOADED_PER_PAUSE: Final = 5000
 
 
 class MergeHistory:
-    def __init__(self, around: Surroundings, copy: LocalCopy, disk: Disk, positions: Positions) -> None:
-        self._around = around
+    def __init__(self, env: Environment, copy: LocalCopy, disk: Disk, positions: Positions) -> None:
+        self._env = env
         self._copy = copy
         self._disk = disk
         self._positions = positions
-        self._has_third = len(around.remote) > 1
+        self._has_third = len(env.remote) > 1
         self.window = Window(copy, self._has_third, copy.log.last)
         self._former: list[Window] = []  # freeing all their writes at once would delay clients
         self._base: Seen | None = None  # behind `window.since`; None until the first merge
@@ -114,7 +114,7 @@ class MergeHistory:
         self.window.flush()
 
     def note(self, entry: Entry) -> None:
-        window, most_bytes = self.window, self._around.limits.history_bytes
+        window, most_bytes = self.window, self._env.limits.history_bytes
         if entry.seq == window.until + 1:
             window.note(self._positions.origin_at(entry.seq), entry)
             if window.is_on_disk:
@@ -130,7 +130,7 @@ class MergeHistory:
             yield from self._copy.datastore.pause()
             self._read_slice()
         if self.window.is_on_disk:
-            self.window.evict(self._around.limits.history_bytes)
+            self.window.evict(self._env.limits.history_bytes)
 
     def forget(self, seq: int) -> None:
         """Drop the writes up to that entry, which every reachable datacenter has seen."""
@@ -165,7 +165,7 @@ class MergeHistory:
         paused = self.loaded
         for key, marks in found.items():
             if window.is_on_disk:
-                self.loaded += window.load(key, self._around.limits.history_bytes // KEY_SHARE)
+                self.loaded += window.load(key, self._env.limits.history_bytes // KEY_SHARE)
             if self.loaded > paused + LOADED_PER_PAUSE:
                 paused = self.loaded
                 yield from self._copy.datastore.pause()

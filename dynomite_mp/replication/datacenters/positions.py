@@ -31,26 +31,26 @@ from dynomite_mp.replication.datacenters.origins import (
     seq_of,
     slot,
 )
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 START: Final = slot(Slot.START)
 SEQ_MASK: Final = (1 << SEQ_BITS) - 1
 
 
 class Positions:
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy) -> None:
-        self._around = around
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
+        self._env = env
         self._copy = copy
-        self.place = RemoteShard(around.datacenter, shard).place
-        remote = (RemoteShard(name, one) for name, shards in around.remote.items() for one in shards)
+        self.place = RemoteShard(env.datacenter, shard).place
+        remote = (RemoteShard(name, one) for name, shards in env.remote.items() for one in shards)
         self.remote = {one.place: one for one in remote if overlaps(shard, one.shard)}
         self._sharing = {
             place: {self.place} | {own for own, other in self.remote.items() if overlaps(shard, one.shard, other.shard)}
             for place, one in self.remote.items()
         }
-        self._owns = {place: around.host.keys_in(one.shard) for place, one in self.remote.items()}
+        self._owns = {place: env.host.keys_in(one.shard) for place, one in self.remote.items()}
         self._floor: tuple[object, Seen] = None, {}
         self._first = -1, 0
 
@@ -75,7 +75,7 @@ class Positions:
 
     def renewed(self, fork: int) -> dict[int, int]:
         """Return the origins that give the entries behind `fork` a new origin."""
-        reset = self._copy.origins.get(RESET, 0) + 1 + self._around.host.nonce() % (1 << LOG_BITS - 2)
+        reset = self._copy.origins.get(RESET, 0) + 1 + self._env.host.nonce() % (1 << LOG_BITS - 2)
         if fork <= self.start or not self._copy.ballot.log_id:
             return {RESET: reset}
         former = {self.origin: self._copy.log.number_of(fork), slot(Slot.END, self.origin): fork}
@@ -83,7 +83,7 @@ class Positions:
 
     def new_base(self) -> dict[int, int]:
         """Return an origin for the keys that no entry has written. The other datacenters then scan all keys."""
-        return {origin_of(self.place, self._around.host.nonce(), {}): max(self._around.wall_ms() // 1000, BASE_LEAST)}
+        return {origin_of(self.place, self._env.host.nonce(), {}): max(self._env.wall_ms() // 1000, BASE_LEAST)}
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
         """If another datacenter has merged entries that this log does not have, return the last one that it has."""

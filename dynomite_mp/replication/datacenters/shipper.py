@@ -24,10 +24,10 @@ from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MOST = 256 << 10, 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
@@ -36,13 +36,13 @@ PATIENCE_SILENCES: Final = 2
 
 class Shipper:
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, positions: Positions, remote: RemoteShard
+        self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions, remote: RemoteShard
     ) -> None:
         self._positions = positions
-        self._around = around
+        self._env = env
         self._copy = copy
         self.remote = remote
-        self._owns = None if remote.shard.ranges == shard.ranges else around.host.keys_in(remote.shard)
+        self._owns = None if remote.shard.ranges == shard.ranges else env.host.keys_in(remote.shard)
         self.status: RemoteStatus | None = None  # of the receiver, while it is reachable
         self.target = "", 0
         self.incarnation = 0, 0  # the receiver's origin and boot; after a loss of data, it uses its epochs again
@@ -51,7 +51,7 @@ class Shipper:
         self._cursor = copy.log.first - 1  # the last entry that was read
         self._in_flight_bytes = 0
         self._room_bytes = IN_FLIGHT_BYTES_FIRST  # it grows with the replies, as in TCP's slow start
-        self._current_ms = around.now_ms
+        self._current_ms = env.now_ms
         self.sent = 0
         self.has_skipped = False
         """The log has dropped entries without writes, whose numbers a third datacenter may have seen."""
@@ -76,8 +76,8 @@ class Shipper:
         entries = max(self._copy.commit - self.confirmed, 0)
         if self._stream is not None and self._stream.sent:
             oldest_us = next(iter(self._stream.sent.values())).timestamp
-            return entries, self._in_flight_bytes, max(self._around.host.wall_us() - oldest_us, 0) // 1000
-        return entries, 0, int(self._around.now_ms - self._current_ms) if entries else 0
+            return entries, self._in_flight_bytes, max(self._env.host.wall_us() - oldest_us, 0) // 1000
+        return entries, 0, int(self._env.now_ms - self._current_ms) if entries else 0
 
     @property
     def is_current(self) -> bool:
@@ -88,16 +88,16 @@ class Shipper:
 
     def find_receiver(self) -> None:
         members = self.remote.shard.members
-        statuses = {one: self._around.peers.status_of(one, self.remote.shard.name) for one in members}
+        statuses = {one: self._env.peers.status_of(one, self.remote.shard.name) for one in members}
         leading = {one: status for one, status in statuses.items() if status and status.remote and status.remote[0]}
         leader = max(leading, key=lambda one: leading[one].term, default="")
         self.status = known(RemoteStatus, leading[leader].remote or ()) if leader else None
         if self.status:
-            found = (leader, leading[leader].term), (self.status.origin, self._around.peers.all[leader].newest[0])
+            found = (leader, leading[leader].term), (self.status.origin, self._env.peers.all[leader].newest[0])
             if found != (self.target, self.incarnation):
                 (self.target, self.incarnation), self._stream = found, None
         if self._stream is not None:
-            self._stream.aim(*(self.target if leader else ("", 0)))
+            self._stream.set_leader(*(self.target if leader else ("", 0)))
 
     def _resume(self, origin: int, status: RemoteStatus, current: Sequence[int]) -> Stream | None:
         copy, start = self._copy, self._positions.start
@@ -109,9 +109,9 @@ class Shipper:
         if position < self._positions.first or (status.is_filling and (status.first is not None or not has_all)):
             return None
         self.has_skipped |= seq + 1 < copy.log.first
-        patience_ms = PATIENCE_SILENCES * self._around.limits.silence_ms
-        stream = Stream(self._around, self.remote.shard.name, origin, self._done, patience_ms)
-        stream.aim(*self.target)
+        patience_ms = PATIENCE_SILENCES * self._env.limits.silence_ms
+        stream = Stream(self._env, self.remote.shard.name, origin, self._done, patience_ms)
+        stream.set_leader(*self.target)
         self._cursor = max(seq - 1, start, copy.log.first - 1)  # that entry too: its reply says that a majority has it
         return stream
 
@@ -126,7 +126,7 @@ class Shipper:
 
     def tick(self) -> None:
         if self.confirmed >= self._copy.commit:
-            self._current_ms = self._around.now_ms
+            self._current_ms = self._env.now_ms
         if self._stream is not None:
             self._stream.tick()
             self._send_due()

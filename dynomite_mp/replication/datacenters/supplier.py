@@ -16,8 +16,8 @@ from dynomite_mp.replication.datacenters.marks import Marks, joined
 from dynomite_mp.replication.datacenters.origins import is_base
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.surroundings import Surroundings
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
 
 PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
@@ -33,8 +33,8 @@ class Scan:
 
 
 class Supplier:
-    def __init__(self, around: Surroundings, copy: LocalCopy, positions: Positions) -> None:
-        self._around = around
+    def __init__(self, env: Environment, copy: LocalCopy, positions: Positions) -> None:
+        self._env = env
         self._copy = copy
         self._positions = positions
         self._scans: dict[int, Scan] = {}  # by the receiver's place
@@ -60,18 +60,18 @@ class Supplier:
 
     def on_commit(self) -> None:
         while self._uncommitted and self._uncommitted[0][0] <= self._copy.commit:
-            self._around.send(*self._uncommitted.popleft()[1:])
+            self._env.send(*self._uncommitted.popleft()[1:])
 
     def _read(self, scan: Scan, clock: int) -> Job[None]:
-        around, copy, positions, fetch = self._around, self._copy, self._positions, scan.fetch
-        jumps, remote = around.clock_jumps, positions.remote[fetch.place].shard
+        env, copy, positions, fetch = self._env, self._copy, self._positions, scan.fetch
+        jumps, remote = env.clock_jumps, positions.remote[fetch.place].shard
         yield from copy.datastore.pause()
         cursor, found = scan.cursor, dict[bytes, Marks]()
         if any(copy.log.index(copy.log.last) for _ in range(2)):  # otherwise an empty page shows the progress
             cursor, found = yield from self._keys(scan)
-        keys = list(filter(around.host.keys_in(remote), found))
-        writes: list[Write] = yield from copy.datastore.values(keys, False, around.wall_ms())
-        if jumps != around.clock_jumps:  # the datastore may have taken keys for expired that are not
+        keys = list(filter(env.host.keys_in(remote), found))
+        writes: list[Write] = yield from copy.datastore.values(keys, False, env.wall_ms())
+        if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
         for owns, vector in positions.ranges():
             for key in filter(owns, keys):

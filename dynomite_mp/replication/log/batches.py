@@ -32,6 +32,7 @@ from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import (
     BLIND_REPLY,
     REPLY_BYTES_KEPT,
@@ -42,7 +43,6 @@ from dynomite_mp.replication.log.history import (
 )
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, unlogged_commands
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -129,14 +129,14 @@ class Batch:
 class Batches:
     """Of one leader, for one term."""
 
-    def __init__(self, around: Surroundings, copy: LocalCopy, term: int, exchange: Exchange | None) -> None:
+    def __init__(self, env: Environment, copy: LocalCopy, term: int, exchange: Exchange | None) -> None:
         self._exchange = exchange
-        self._around = around
+        self._env = env
         self._copy = copy
         self._term = term
         self._executor = copy.datastore.executor()
         self._stored = StoredReplies(copy)
-        self._began_us = around.host.wall_us()
+        self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy, self._began_us)
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
@@ -147,9 +147,9 @@ class Batches:
     def forget_old(self) -> None:
         """To be called about once a second, between two batches."""
         self._stored.forget_unused()
-        self._overwrites.forget_old(self._around.host.wall_us())
-        self._later.forget_old(self._around.host.wall_us())
-        self._executor.forget_old(self._around.wall_ms())
+        self._overwrites.forget_old(self._env.host.wall_us())
+        self._later.forget_old(self._env.host.wall_us())
+        self._executor.forget_old(self._env.wall_ms())
         self._missed = {origin: one for origin, one in self._missed.items() if one.scan.is_used}
         for missed in self._missed.values():
             missed.scan.is_used = False
@@ -171,7 +171,7 @@ class Batches:
 
     def hanging(self, origin: int) -> list[int]:
         """Return those of them that are being executed, and that can keep a datastore busy for long."""
-        found, may_hang = [], self._around.host.commands.may_hang
+        found, may_hang = [], self._env.host.commands.may_hang
         for (_, own, (number, kind, _, _, payload, _, _)), _, _ in self.running.asked if self.running else ():
             if own == origin and kind < BLIND and any(map(may_hang, [payload] if type(payload) is bytes else payload)):
                 found.append(number)
@@ -181,7 +181,7 @@ class Batches:
         """An entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are reserved
         names, which the entry lists among its keys."""
         copy = self._copy
-        batch = Batch(self._around.host.wall_us())
+        batch = Batch(self._env.host.wall_us())
         keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
         writes = [(RESTATE, *write[1:]) for write in values]
@@ -196,7 +196,7 @@ class Batches:
 
     def execute(self) -> Job[Batch]:
         copy, waiting = self._copy, self.waiting
-        batch = self.running = Batch(self._around.host.wall_us())
+        batch = self.running = Batch(self._env.host.wall_us())
         is_merge = waiting[0][2][1] >= MERGE
         first_origin = waiting[0][1]
         while waiting and batch.has_room:
@@ -215,7 +215,7 @@ class Batches:
                 break
             waiting.popleft()
             if kind <= BLIND:
-                self._around.host.count("log_executed_requests", 1 if type(payload) is bytes else len(payload))
+                self._env.host.count("log_executed_requests", 1 if type(payload) is bytes else len(payload))
             first = len(batch.works)
             if work is not None and not work.is_write:
                 batch.add(work, origin, number, 0, None, AT_ONE)
@@ -281,9 +281,9 @@ class Batches:
             merge = self._merges.pop(source)[0]
         else:
             self._merges = dict(list(self._merges.items())[-MERGES_KEPT:])
-            memory = self._copy.scratch(), self._around.limits.history_bytes
+            memory = self._copy.scratch(), self._env.limits.history_bytes
             merge = Merge(self._copy, *memory, source, since, payload[0][0][2] if kind == MERGE else 0)
-            self._around.host.count("log_incomplete_merges", not merge.is_complete)
+            self._env.host.count("log_incomplete_merges", not merge.is_complete)
         self._merges[source] = merge, 0
         return merge
 
@@ -311,7 +311,7 @@ class Batches:
             losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
             losing = set(work.keys) if ALL_KEYS in losing else losing
             if since < self._copy.log.known_after and timestamp < missed.known_us:  # nothing records the later writes
-                self._around.host.count("log_incomplete_merges")
+                self._env.host.count("log_incomplete_merges")
                 log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", work.keys)
                 losing = set(work.keys)
         later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
@@ -322,7 +322,7 @@ class Batches:
         timestamp = min(timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note_keys(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
-        sets_deadline = self._around.host.commands.sets_deadline
+        sets_deadline = self._env.host.commands.sets_deadline
         for command, asked_us in unlogged_commands(later, origin):
             if sets_deadline(command) and (again := self._executor.prepare(command, 2, asked_us // 1000)).keys:
                 own = [write for write in writes if write[2][0] == again.keys[0]]
@@ -337,7 +337,7 @@ class Batches:
         if kind == VALUES:
             writes, timestamps = payload
             yield from merge.look_up(timestamps)
-            self._around.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
+            self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
             for key, timestamp in timestamps.items():
                 if own := merge.winning([write for write in writes if write[2][0] == key], {key: timestamp}):
                     batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
@@ -350,7 +350,7 @@ class Batches:
                     wanted += keys
                     head: tuple[int, int, int, bytes | None] = operation[:4]
                     batch.add(self._executor.prepare_writes(writes), *head, source)
-            self._around.host.count("log_merged_writes", len(operations))
+            self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
@@ -368,7 +368,7 @@ class Batches:
     def copy_page(self) -> Job[Batch]:
         """An entry with the next page of a catch-up from another datacenter."""
         assert self._exchange is not None
-        batch = Batch(self._around.host.wall_us())
+        batch = Batch(self._env.host.wall_us())
         if found := (yield from self._exchange.merge_page()):
             batch.arrivals, page, merged = found
             for writes, reply, source in merged:
@@ -380,14 +380,14 @@ class Batches:
         return batch
 
     def _run(self, batch: Batch) -> Job[None]:
-        copy, host = self._copy, self._around.host
+        copy, host = self._copy, self._env.host
         seq, origins, record = copy.log.last + 1, copy.origins, None
         if batch.origins:
             origins = copy.origins_with((batch.origins,))
             record = copy.record(self._term, seq, list(batch.journal), origins)
         elif not batch.works:
             return
-        executed = yield from self._executor.run(batch.works, record, self._around.wall_ms)
+        executed = yield from self._executor.run(batch.works, record, self._env.wall_ms)
         operations: list[Operation] = []
         for work, (origin, number, timestamp, known, source) in zip(batch.works, batch.heads, strict=True):
             if work.is_write:
@@ -422,7 +422,7 @@ class Batches:
             )
             if self._exchange is not None:
                 batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
-            elif self._around.remote:  # an isolated leader's entries are sent if it is elected later
+            elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
                 batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
 
 

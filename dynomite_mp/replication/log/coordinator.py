@@ -25,16 +25,17 @@ from dynomite_mp.protocol.log.messages import (
     Held,
     RemoteStatus,
     Replies,
+    Role,
     Status,
     known,
 )
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox import Outbox
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.recalls import GivenUp
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 RUN_MOST: Final = 256
 GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
@@ -48,34 +49,34 @@ class Coordinator:
 
     def __init__(
         self,
-        around: Surroundings,
+        env: Environment,
         shard: Shard,
         outboxes: Outboxes | None,
         statuses: Callable[[], dict[str, Status]],
         remote: Sequence["Coordinator"] = (),
     ) -> None:
-        self._around = around
-        self._host = around.host
+        self._env = env
+        self._host = env.host
         self.shard = shard
         self._is_remote = outboxes is None
         self._outboxes = outboxes = outboxes or Outboxes()
-        self.forwarding = Forwarding(around, self, remote) if remote else None
+        self.forwarding = Forwarding(env, self, remote) if remote else None
         # Keys in the outbox cannot fail over, so overwrites for a sole replica on another node are not blind.
-        self._is_sole_elsewhere = bool(remote) and len(shard.members) == 1 and around.me not in shard.members
+        self._is_sole_elsewhere = bool(remote) and len(shard.members) == 1 and env.me not in shard.members
         self._after: Sequence[int] = ()
         self.last_written: Sequence[int] = ()
         """Of another datacenter's shard: the position in its log that includes every write that it has answered."""
         self._is_filling = False
         self._statuses = statuses
-        patience_ms = 2 * around.limits.silence_ms if self._is_remote else 0
-        self._stream = Stream(around, shard.name, around.host.nonce(), self._done, patience_ms)
-        records = None if self._is_remote else around.host.disk(shard).records("outbox")
-        self.outbox = Outbox(around, shard.name, self._stream, outboxes, records)
-        self._commands = around.host.commands
+        patience_ms = 2 * env.limits.silence_ms if self._is_remote else 0
+        self._stream = Stream(env, shard.name, env.host.nonce(), self._done, patience_ms)
+        records = None if self._is_remote else env.host.disk(shard).records("outbox")
+        self.outbox = Outbox(env, shard.name, self._stream, outboxes, records)
+        self._commands = env.host.commands
         self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
         self._status: Status | None = None  # of the leader
         self._since = 0
-        self._leaderless_ms: float | None = around.now_ms
+        self._leaderless_ms: float | None = env.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
         self.given_up = GivenUp()
@@ -127,7 +128,7 @@ class Coordinator:
             pending.askers.append(asker)
         else:
             pending = Pending(WRITE if is_write else READ, level, protocol, command, [asker])
-            pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+            pending.deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
             unsent.append(pending)
             self._shape = shape if joins else None
         pending.barrier = self._outboxes.serial if is_write else 0
@@ -148,7 +149,7 @@ class Coordinator:
                 else:
                     self.submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
             return
-        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         for at in range(0, len(askers), RUN_MOST):
             run = commands[at : at + RUN_MOST]
             payload, own = run if len(run) > 1 else run[0], askers[at : at + RUN_MOST]
@@ -202,7 +203,7 @@ class Coordinator:
 
     def _fail_over(self, forwarding: Forwarding) -> None:
         unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
-        if not (has_no_data or self._around.limits.reads_remote):
+        if not (has_no_data or self._env.limits.reads_remote):
             return
         held = {key for run in self.outbox.runs() for write in run.payload for key in write[2]}
         being_read: set[bytes] = set()
@@ -276,7 +277,7 @@ class Coordinator:
         filling = [
             one for one, status in statuses.items() if status.remote and not known(RemoteStatus, status.remote).serves
         ]
-        taking = {member: status for member, status in statuses.items() if status.term and member not in filling}
+        taking = {member: status for member, status in statuses.items() if status.role and member not in filling}
         self._is_filling = bool(filling)
         leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")
         unmerged = statuses.get(self._unmerged_at)
@@ -287,10 +288,10 @@ class Coordinator:
         self._status = status = taking.get(leader)
         if status is None:
             self._set_in_sync(() if filling else self.in_sync)
-            stream.aim("", 0)
+            stream.set_leader("", 0)
             if self._is_sole_elsewhere and not statuses and self.forwarding and self.forwarding.has_stand_in:
                 self._withdraw_sent()
-            self._leaderless_ms = self._around.now_ms if self._leaderless_ms is None else self._leaderless_ms
+            self._leaderless_ms = self._env.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return
         if self.forwarding is not None and status.remote:
             self.forwarding.note_status(known(RemoteStatus, status.remote))
@@ -298,9 +299,9 @@ class Coordinator:
         self._since = status.commit[1]
         for pending in stream.stuck_elsewhere(leader):
             self._give_up(pending, "outcome_unknown")
-        stream.aim(leader, status.term)
+        stream.set_leader(leader, status.term)
         self._set_in_sync(status.in_sync)
-        if status.term < 0:  # an isolated leader must not execute these
+        if status.role is Role.ISOLATED_LEADER:  # it must not execute these
             for pending in [one for one in stream.sent.values() if one.level != AT_ANY]:
                 self._give_up(pending)
 
@@ -312,12 +313,12 @@ class Coordinator:
             self._host.allow_reads(self.shard, members)
 
     def tick(self) -> None:
-        stream, now_ms, self._shape = self._stream, self._around.now_ms, None
+        stream, now_ms, self._shape = self._stream, self._env.now_ms, None
         if self.forwarding is not None:
             self.forwarding.tick()
         stream.tick()
         self.outbox.tick()
-        self.given_up.forget(now_ms - self._around.limits.timeout_ms)
+        self.given_up.forget(now_ms - self._env.limits.timeout_ms)
         expired = []
         for pending in stream.sent.values():
             if pending.kind != BLIND:
@@ -331,9 +332,9 @@ class Coordinator:
 
     def _refuse_if_hopeless(self) -> None:
         assert self._leaderless_ms is not None
-        waited_ms = self._around.now_ms - self._leaderless_ms
+        waited_ms = self._env.now_ms - self._leaderless_ms
         is_coming = self._unmerged_at or self._is_filling
-        if waited_ms > GIVE_UP_SILENCES * self._around.limits.silence_ms and not is_coming:
+        if waited_ms > GIVE_UP_SILENCES * self._env.limits.silence_ms and not is_coming:
             while self._stream.unsent:
                 self._refuse(self._stream.unsent.popleft())
 
@@ -342,13 +343,13 @@ class Coordinator:
 
     def _give_up(self, pending: Pending, error: str = "") -> None:
         del self._stream.sent[pending.number]
-        self.given_up.note(pending, self._around.now_ms)
+        self.given_up.note(pending, self._env.now_ms)
         error = error or ("outcome_unknown" if pending.kind == WRITE else "no_leader")
         self._reply_all(pending, self._commands.error(error))
 
     def close(self) -> None:
         """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
-        self._stream.aim("", 0)
+        self._stream.set_leader("", 0)
         if self.forwarding is not None:
             self.forwarding.close()
         self.outbox.trim()

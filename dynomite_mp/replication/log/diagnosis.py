@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, Status
 from dynomite_mp.replication.log.election import awaited, best, is_new, newer
 from dynomite_mp.replication.log.shards import Shard
 
@@ -25,7 +25,7 @@ class Diagnosis(NamedTuple):
 
 def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -> Diagnosis | None:
     """Return None if the shard has a leader with a majority, or gets there without help."""
-    leader = next((status for status in statuses.values() if status.term > 0), None)
+    leader = next((status for status in statuses.values() if status.role is Role.LEADER), None)
     if absent := awaited(shard, statuses, decision):
         following = (one.is_member and one.epoch == leader.epoch for one in statuses.values() if leader)
         if leader is not None and (leader.has_quorum or all(following)):

@@ -9,18 +9,18 @@ from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Commands, Job
 from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED, START
-from dynomite_mp.protocol.log.messages import Contents, Requests, Status
+from dynomite_mp.protocol.log.messages import Contents, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 
 def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
     """Return the replica that has values which this one lacks, and can catch up from its log; or nothing."""
-    if not copy.has_position or copy.ballot.unmerged_from or copy.log.term < 0:
+    if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
         return ""
     least = START if has_wrong_clock else copy.position
     able = [one for one, status in others.items() if status.position > least and _can_catch_up(copy, status)]
@@ -37,9 +37,9 @@ class InterimLeader(Leader):
     """Makes no entry, commits nothing and admits no sync. Requests wait for its successor."""
 
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, source: Source, term: int, successor: str
+        self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int, successor: str
     ) -> None:
-        super().__init__(around, shard, copy, source, term)
+        super().__init__(env, shard, copy, source, term)
         self._successor = successor
         self._first = UNLIMITED
 

@@ -18,7 +18,7 @@ from enum import IntEnum
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Status, known
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
 FENCE_EPOCHS: Final = 1024
@@ -32,9 +32,9 @@ class Verdict(IntEnum):
 
 
 def verdict(
-    shard: Shard, candidate: str, voters: Mapping[str, Status], decision: Decision, seniors: Sequence[str] = ()
+    shard: Shard, candidate: str, voters: Mapping[str, Status], decision: Decision, preferred: Sequence[str] = ()
 ) -> Verdict:
-    """`voters` includes the candidate. `seniors`: see Limits."""
+    """`voters` includes the candidate. `preferred`: see Limits."""
     own = voters[candidate]
     if not own.can_lead:
         return Verdict.NO
@@ -42,8 +42,8 @@ def verdict(
     if all(map(is_new, voters.values())):
         has_data = any(status.contents == Contents.UNKNOWN for status in voters.values())
         holders = [one for one, status in voters.items() if status.contents == Contents.UNKNOWN or not has_data]
-        senior = next((one for one in seniors if one in holders and voters[one].can_lead), candidate)
-        is_best = candidate in holders and candidate == senior
+        first_choice = next((one for one in preferred if one in holders and voters[one].can_lead), candidate)
+        is_best = candidate in holders and candidate == first_choice
         is_founded = not has_data and _has_all(shard, own, voters)  # they have voted in a first election before
         return Verdict.FIRST if (are_all or is_founded) and is_best else Verdict.NO
     if _has_all(shard, own, voters):
@@ -98,7 +98,7 @@ def current_decision(
     back = {one for one, status in heard.items() if status.is_open and not (status.is_member and is_current(one))}
     rivals = [decision.lost for decision in decisions if decision.serial == newest.serial]
     lost = tuple(one for one in newest.lost if one not in back and all(one in rival for rival in rivals))
-    leader = "" if any(status.term > 0 for status in heard.values()) else newest.leader
+    leader = "" if any(status.role is Role.LEADER for status in heard.values()) else newest.leader
     return newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
 
 

@@ -13,6 +13,7 @@ from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESERVED, SEQ_BITS, START, Entry, Position, entry_of
+from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.ports import Change, Disk
@@ -92,7 +93,7 @@ class EntryLog:
         """Of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do not count."""
         for term, first in reversed(self.terms):
             if first <= seq:
-                if term > 0:
+                if role_of(term) is Role.LEADER:
                     return term, seq
                 seq = first - 1
         return START
@@ -134,7 +135,8 @@ class EntryLog:
 
     def founded_us(self) -> int:
         """Return when the first elected leader began, or 0. Every leader finds the same time, so it names the log."""
-        return next((one.clock for page in self.pages(0) for one in page if one.term > 0 and one.clock), 0)
+        entries = (one for page in self.pages(0) for one in page)
+        return next((one.clock for one in entries if role_of(one.term) is Role.LEADER and one.clock), 0)
 
     def truncate(self, last: int) -> None:
         if self.changes.span[1] > last:
@@ -167,7 +169,7 @@ class EntryLog:
             self.changes.reset(0)
         terms = self.terms
         oldest = min(self.first, after if after < through else UNLIMITED)
-        while len(terms) > TERMS_KEPT and terms[1][1] < oldest and any(term > 0 for term, _ in terms[1:]):
+        while len(terms) > TERMS_KEPT and terms[1][1] < oldest and Role.LEADER in map(role_of, dict(terms[1:])):
             del terms[0]
 
     def compact(self) -> None:

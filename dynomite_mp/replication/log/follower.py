@@ -1,6 +1,6 @@
 """A shard's follower in one epoch: it makes its log a prefix of the leader's, and then applies the leader's entries.
 
-    Follow --> Outline --> hand over what only this replica has
+    Follow --> LogInfo --> hand over what only this replica has
                        --> roll back the entries that the leader does not have, or wait to be admitted to a sync
                        --> Ack(resume) --> Append .. Append
 
@@ -18,13 +18,13 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import AT_ONE, entry_of
-from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, Outline, Remains, Replies
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -38,12 +38,12 @@ HAS_FOREIGN_KEYS: Final = (
 
 class Follower:
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, copier: Copier, source: Source, leader: str,
+        self, env: Environment, shard: Shard, copy: LocalCopy, copier: Copier, source: Source, leader: str,
         epoch: int,
     ) -> None:  # fmt: skip
         self._copier = copier
         self._source = source
-        self._around = around
+        self._env = env
         self._shard = shard
         self._copy = copy
         self.leader = leader
@@ -52,8 +52,8 @@ class Follower:
         self.needs_sync = False  # and waits to be admitted
         self.is_admitted = False
         self.trouble = ""
-        self._outline: Outline | None = None
-        self._question = around.host.nonce()  # 0 once it has been answered
+        self._log_info: LogInfo | None = None
+        self._question = env.host.nonce()  # 0 once it has been answered
         self._asked_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
         self._has_handed_over = False
@@ -64,33 +64,33 @@ class Follower:
         self._round = self._commit = self._keep_from = 0
         self._acked = 0, 0, 0
         self._expiry_doubts = -1  # those that the Copier is resolving
-        around.applied_us[shard.name] = 0
+        env.applied_us[shard.name] = 0
         self.tick()
 
     def _send(self, message: Follow | Ack) -> None:
-        self._around.send(self.leader, self._shard.name, message)
+        self._env.send(self.leader, self._shard.name, message)
 
     def tick(self) -> None:
-        now_ms = self._around.now_ms
-        if self._question and now_ms > self._asked_ms + self._around.heartbeat_ms:
+        now_ms = self._env.now_ms
+        if self._question and now_ms > self._asked_ms + self._env.heartbeat_ms:
             self._asked_ms = now_ms
             self._send(Follow(self.epoch, self._question))
         if self.is_matched:
             self._copier.tick()
         if self._hand_over is not None:
             self._hand_over.tick()
-        if self.is_matched and now_ms > self._resumed_ms + self._around.limits.silence_ms:
+        if self.is_matched and now_ms > self._resumed_ms + self._env.limits.silence_ms:
             self._resumed_ms = now_ms  # the last Ack may have been lost, and the leader sends nothing without it
             self._send(Ack(self.epoch, self._copy.clean, self._copy.log.last, self._round, 0))
 
     # ---- messages
 
-    def on_outline(self, outline: Outline) -> None:
-        if self._question and outline.number == self._question:
-            self._outline, self._question = outline, 0
-        elif self._question and not outline.number:  # the leader was not ready for the question before
+    def on_log_info(self, log_info: LogInfo) -> None:
+        if self._question and log_info.number == self._question:
+            self._log_info, self._question = log_info, 0
+        elif self._question and not log_info.number:  # the leader was not ready for the question before
             self._send(Follow(self.epoch, self._question))
-        elif self.is_matched and self._received + 1 < outline.first:
+        elif self.is_matched and self._received + 1 < log_info.first:
             self._ask_again()
         elif self.is_matched:
             self._resume()
@@ -99,7 +99,7 @@ class Follower:
         if not self.is_matched:
             return
         if append.previous > self._received:
-            if self._around.now_ms > self._resumed_ms + self._around.heartbeat_ms / 4:
+            if self._env.now_ms > self._resumed_ms + self._env.heartbeat_ms / 4:
                 self._resume()
             return
         fresh = append.entries[self._received - append.previous :]
@@ -113,7 +113,7 @@ class Follower:
             self._hand_over.on_replies(message)
 
     def _resume(self) -> None:
-        self._resumed_ms = self._around.now_ms
+        self._resumed_ms = self._env.now_ms
         self._send(Ack(self.epoch, self._copy.clean, self._copy.log.last, self._round, self._received + 1))
 
     # ---- the datastore
@@ -122,7 +122,7 @@ class Follower:
         """Between two jobs the copy is consistent, so this is also where the follower acknowledges."""
         copy = self._copy
         if not self.is_matched:
-            return self._match(self._outline) if self._outline is not None else None
+            return self._match(self._log_info) if self._log_info is not None else None
         self._note_commit()
         if ALL_KEYS in copy.dirty:
             self._ask_again()
@@ -152,7 +152,7 @@ class Follower:
         if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not copy.expired_ms):
             copier.stop()
         is_due = copy.expired_ms and copier.goal is Goal.NONE
-        if is_due and not (copy.expires_early or self._around.clock_error_us()):
+        if is_due and not (copy.expires_early or self._env.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
             copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])
         if copy.lacks_evicted_keys and copier.goal is Goal.NONE:
@@ -177,87 +177,88 @@ class Follower:
             log.info("shard %s: the sync is complete", self._shard.name)
             copy.contents = Contents.EXACT
         yield from copy.save()
-        self._around.has_news = True
+        self._env.has_update = True
 
     def _ask_again(self) -> None:
-        self.is_matched, self._outline, self._question, self._asked_ms = False, None, self._around.host.nonce(), -1e9
+        self.is_matched, self._log_info, self._question, self._asked_ms = False, None, self._env.host.nonce(), -1e9
         self._hand_over = None
         self.tick()
 
-    def _match(self, outline: Outline) -> Job[None] | None:
+    def _match(self, log_info: LogInfo) -> Job[None] | None:
         copy = self._copy
-        if copy.contents is Contents.UNKNOWN and self._around.limits.is_founder:
+        if copy.contents is Contents.UNKNOWN and self._env.limits.is_founder:
             copy.promise(is_founder=True)
         if copy.contents is Contents.UNKNOWN and not copy.ballot.is_founder:
             self.trouble = HAS_FOREIGN_KEYS
             return None
-        if copy.contents is Contents.UNKNOWN and not copy.log.last and outline.first == FIRST_BEHIND_KEYS:
-            return copy.adopt(outline.terms)
-        fork = copy.log.common(outline.terms, outline.last)
-        is_comparable = all(terms and terms[0][1] <= copy.commit for terms in (outline.terms, copy.log.terms))
-        if fork < copy.commit and is_comparable and not self._around.limits.is_cache:
+        if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
+            return copy.adopt(log_info.terms)
+        fork = copy.log.common(log_info.terms, log_info.last)
+        is_comparable = all(terms and terms[0][1] <= copy.commit for terms in (log_info.terms, copy.log.terms))
+        if fork < copy.commit and is_comparable and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
-        needs_sync = not is_known or fork + 1 < outline.first
+        needs_sync = not is_known or fork + 1 < log_info.first
         has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.is_founder and needs_sync)
         if has_own and not self._has_handed_over:
             if self._hand_over is None:
-                self._hand_over = HandOver(self._around, self._shard, copy, self.leader, outline, fork)
+                self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, fork)
             if not self._hand_over.is_done:
                 return self._hand_over.next_job()
             self._hand_over, self._has_handed_over = None, True
         if not needs_sync:
-            return self._join(outline, fork)
+            return self._join(log_info, fork)
         if not self.is_admitted:
-            self._around.has_news |= not self.needs_sync
+            self._env.has_update |= not self.needs_sync
             self.needs_sync, self._has_keys = True, None
             return None
         if self._has_keys is None:
             return self._look_for_keys()
-        is_listed = is_known and copy.has_position and outline.known_after is not None and fork >= outline.known_after
-        is_listed = is_listed and not copy.ballot.is_founder and copy.ballot.base == outline.base
+        is_listed = is_known and copy.has_position and log_info.known_after is not None and fork >= log_info.known_after
+        is_listed = is_listed and not copy.ballot.is_founder and copy.ballot.base == log_info.base
         if is_listed and fork < copy.log.last:
             return self._roll_back(fork)
-        return self._begin_sync(outline, [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys])
+        passes = [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys]
+        return self._begin_sync(log_info, passes)
 
     def _look_for_keys(self) -> Job[None]:
         self._has_keys = yield from self._copy.has_keys()
         self._ask_again()  # the leader's log has moved on while this replica waited
 
     def _roll_back(self, fork: int) -> Job[None]:
-        self._around.host.count("log_rollbacks")
+        self._env.host.count("log_rollbacks")
         self._renew_origin()
         yield from self._copy.roll_back(fork)
         self._lower_unmerged(fork)
 
-    def _join(self, outline: Outline, fork: int) -> Job[None]:
+    def _join(self, log_info: LogInfo, fork: int) -> Job[None]:
         copy = self._copy
         if fork < copy.log.last:
             yield from self._roll_back(fork)
-        if not copy.log.last and outline.last > 1:  # libraries are not in the log
+        if not copy.log.last and log_info.last > 1:  # libraries are not in the log
             copy.mark_dirty([FUNCTIONS], 1)
-        if self._copier.goal is Goal.SYNC and copy.ballot.base != outline.base:
-            copy.promise(base=outline.base)
+        if self._copier.goal is Goal.SYNC and copy.ballot.base != log_info.base:
+            copy.promise(base=log_info.base)
             self._copier.sync_all_keys()
-        elif copy.ballot.is_founder or copy.ballot.base != outline.base:
-            copy.promise(is_founder=True, base=outline.base)
-            self._hand_over = HandOver(self._around, self._shard, copy, self.leader, outline, None)
+        elif copy.ballot.is_founder or copy.ballot.base != log_info.base:
+            copy.promise(is_founder=True, base=log_info.base)
+            self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, None)
             self._copier.stop()
-        self._start(outline)
+        self._start(log_info)
 
-    def _start(self, outline: Outline) -> None:
-        self._joined_at, self._received = outline.last, self._copy.log.last
+    def _start(self, log_info: LogInfo) -> None:
+        self._joined_at, self._received = log_info.last, self._copy.log.last
         self._unapplied.clear()
-        self._copier.follow(self.leader, outline)
-        self._around.has_news |= self.needs_sync
-        self._outline, self._has_keys, self.is_matched, self.needs_sync = None, None, True, False
+        self._copier.follow(self.leader, log_info)
+        self._env.has_update |= self.needs_sync
+        self._log_info, self._has_keys, self.is_matched, self.needs_sync = None, None, True, False
         self._resume()
 
     def _renew_origin(self) -> None:
         """The sequence numbers of the entries that it has handed over are about to be used again."""
         if self._has_handed_over and self._copy.ballot.unmerged_from:
-            self._copy.promise(unmerged_origin=self._around.host.nonce())
+            self._copy.promise(unmerged_origin=self._env.host.nonce())
 
     def _lower_unmerged(self, last: int) -> None:
         """The leader has those writes now, but it can still be replaced before it commits them."""
@@ -267,14 +268,14 @@ class Follower:
     def _forget_unmerged(self) -> None:
         if self._copy.ballot.unmerged_from:
             self._copy.promise(unmerged_from=0, unmerged_origin=0)
-            self._around.has_news = True
+            self._env.has_update = True
 
-    def _begin_sync(self, outline: Outline, passes: Sequence[Pass]) -> Job[None]:
+    def _begin_sync(self, log_info: LogInfo, passes: Sequence[Pass]) -> Job[None]:
         """The replica keeps its keys, and loses only its position."""
         copy, is_full = self._copy, passes[0].which is Keys.ALL
         log.warning("shard %s: %s begins", self._shard.name, "a full sync" if is_full else "a sync of the changed keys")
-        self._around.host.count("log_full_syncs", is_full)
-        self._around.has_news = True
+        self._env.host.count("log_full_syncs", is_full)
+        self._env.has_update = True
         self._renew_origin()
         dirty = () if is_full else list(copy.dirty)
         copy.mark_lost(Remains.PART)
@@ -282,12 +283,12 @@ class Follower:
         self._source.end_scans()
         copy.commit, copy.origins, copy.expired_ms = 0, {}, 0 if is_full else copy.expired_ms
         yield from copy.save()
-        copy.log.reset(outline.terms, outline.last)
-        self._lower_unmerged(outline.last)
-        copy.promise(base=outline.base, is_founder=False)
-        copy.mark_dirty([FUNCTIONS, *dirty], outline.last + 1)
+        copy.log.reset(log_info.terms, log_info.last)
+        self._lower_unmerged(log_info.last)
+        copy.promise(base=log_info.base, is_founder=False)
+        copy.mark_dirty([FUNCTIONS, *dirty], log_info.last + 1)
         self._copier.start(Goal.SYNC, passes)
-        self._start(outline)
+        self._start(log_info)
 
     def _apply(self) -> Job[None]:
         copy, unapplied = self._copy, self._unapplied
@@ -298,13 +299,13 @@ class Follower:
             size_bytes += len(packed[-1])
         entries = [entry_of(one) for one in packed]
         yield from copy.apply(entries, packed, self._copier.goal is Goal.SYNC and self._copier.is_scanning)
-        applied_us = self._around.applied_us[self._shard.name]
+        applied_us = self._env.applied_us[self._shard.name]
         for entry in entries:
-            self._around.host.on_written(entry.keys)
+            self._env.host.on_written(entry.keys)
             for _, _, timestamp, _, _, source in entry.operations:
                 if timestamp > applied_us and source <= AT_ONE:
                     applied_us = timestamp
-        self._around.applied_us[self._shard.name] = applied_us
+        self._env.applied_us[self._shard.name] = applied_us
 
     def _note_commit(self) -> None:
         copy = self._copy
@@ -314,7 +315,7 @@ class Follower:
             self._forget_unmerged()
         if not ballot.remembers and copy.clean >= self._joined_at and copy.log.term == self.epoch:
             copy.promise(remembers=True)
-        if self._around.now_ms > self._trimmed_ms + TRIM_MS:
-            self._trimmed_ms = self._around.now_ms
-            copy.trim(min(self._keep_from, self._source.keep_from), self._around.limits)
+        if self._env.now_ms > self._trimmed_ms + TRIM_MS:
+            self._trimmed_ms = self._env.now_ms
+            copy.trim(min(self._keep_from, self._source.keep_from), self._env.limits)
         copy.log.compact()

@@ -33,9 +33,9 @@ cdef class Gathering:
 
     def __init__(self, coordinators):
         self.overwrites, self.waiting = [], []
-        self.aim(coordinators)
+        self.connect(coordinators)
 
-    def aim(self, coordinators):
+    def connect(self, coordinators):
         """Take other coordinators. Return the requests that wait, whose shards the caller must correct."""
         self.coordinators = list(coordinators)
         return self.overwrites + self.waiting

@@ -24,12 +24,12 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     unpack,
 )
-from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, Outline, Replies
+from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
-from dynomite_mp.replication.log.surroundings import Surroundings
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
 
 log = logging.getLogger("dynomite_mp.io")
@@ -47,21 +47,22 @@ class HandOver:
     the leader meanwhile, and so has only keys to hand over."""
 
     def __init__(
-        self, around: Surroundings, shard: Shard, copy: LocalCopy, leader: str, outline: Outline, fork: int | None
+        self, env: Environment, shard: Shard, copy: LocalCopy, leader: str, log_info: LogInfo, fork: int | None
     ) -> None:
-        epoch, known_after = outline.epoch, outline.first - 1 if outline.known_after is None else outline.known_after
+        epoch = log_info.epoch
+        known_after = log_info.first - 1 if log_info.known_after is None else log_info.known_after
         # Without the leader's history, a key that this side never wrote would replace the other side's newer value.
         self._may_send_all = fork is not None and known_after <= fork
-        self._around = around
+        self._env = env
         self._copy = copy
         self._is_following = fork is None
         self._fork = fork = copy.log.last if fork is None else fork
         ballot = copy.ballot
-        self._source = ballot.unmerged_origin or around.host.nonce()
-        self._entries = Stream(around, shard.name, self._source, self._merged)
-        self._values = Stream(around, shard.name, around.host.nonce(), lambda *_: None)
-        self._entries.aim(leader, epoch)
-        self._values.aim(leader, epoch)
+        self._source = ballot.unmerged_origin or env.host.nonce()
+        self._entries = Stream(env, shard.name, self._source, self._merged)
+        self._values = Stream(env, shard.name, env.host.nonce(), lambda *_: None)
+        self._entries.set_leader(leader, epoch)
+        self._values.set_leader(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
         self._flying_bytes = 0
@@ -78,7 +79,7 @@ class HandOver:
     def _note_gap(self) -> None:
         """The log had no room for some of the entries, or they are damaged."""
         copy, self._has_gap = self._copy, True
-        self._around.host.count("log_incomplete_merges")
+        self._env.host.count("log_incomplete_merges")
         log.error(
             "shard %s: the log does not have all writes of the partition, so whole keys are merged; of a key that both "
             "sides wrote, only the later value stays. Raise hint_log_bytes_max",
@@ -148,14 +149,14 @@ class HandOver:
             return
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
-            self._source, self._fork = self._around.host.nonce(), self._copy.clean
+            self._source, self._fork = self._env.host.nonce(), self._copy.clean
         if not (is_wanted or self._listed):
             assert self._cursor is not None
             after, self._listed = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
             self._cursor = after or None
         keys = list(islice(reversed(self._wanted) if is_wanted else self._listed, self._page_keys))
         keys = keys[: (yield from fitting(datastore, keys))]
-        writes = yield from datastore.values(keys, False, self._around.wall_ms())
+        writes = yield from datastore.values(keys, False, self._env.wall_ms())
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         if not (is_wanted or self._has_gap):
             writes = datastore.if_absent(writes)

@@ -28,11 +28,13 @@ from dynomite_mp.protocol.log.messages import (
     Contents,
     Held,
     Inquiry,
-    Outline,
+    LogInfo,
     Remains,
     Replies,
     Requests,
+    Role,
     Status,
+    role_of,
 )
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Exchange
@@ -40,11 +42,11 @@ from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batches import Answer, Batch, Batches
 from dynomite_mp.replication.log.bulk import ENTRIES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -72,20 +74,21 @@ class Unanswered:
 class Leader:
     """`term` is the epoch in which it was elected, or negative for an isolated leader."""
 
-    def __init__(self, around: Surroundings, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
         self._source = source
-        self._around = around
+        self._env = env
         self._shard = shard
         self._majority = shard.majority
         self._copy = copy
         self.term = term
-        self.exchange = Exchange(around, shard, copy) if around.remote and term > 0 else None
-        self._batches = Batches(around, copy, term, self.exchange)
+        self.is_elected = role_of(term) is Role.LEADER
+        self.exchange = Exchange(env, shard, copy) if env.remote and self.is_elected else None
+        self._batches = Batches(env, copy, term, self.exchange)
         self._followers = {
-            member: Progress(current_ms=around.now_ms) for member in shard.members if member != around.me
+            member: Progress(current_ms=env.now_ms) for member in shard.members if member != env.me
         }
         self._first = 0  # its first entry; 0 until that is made
-        self._outboxes = OutboxHistory(around, shard.name)
+        self._outboxes = OutboxHistory(env, shard.name)
         self._round = self._confirmed = 0
         self._received: dict[int, int] = {}  # the highest request number of each origin
         self._overtaking: dict[tuple[int, int], Requests] = {}  # by origin, and the number that each comes behind
@@ -93,14 +96,14 @@ class Leader:
         self._answered = 0  # the last entry whose replies were given
         self._early = 0  # the last entry whose replies were given early
         self._uncommitted: deque[tuple[int, float]] = deque()
-        self._forget_ms = self._beat_ms = self._quorum_ms = around.now_ms
-        self.in_sync: tuple[str, ...] = (around.me,)
-        self.has_quorum = term > 0
+        self._forget_ms = self._beat_ms = self._quorum_ms = env.now_ms
+        self.in_sync: tuple[str, ...] = (env.me,)
+        self.has_quorum = self.is_elected
         self.is_leaving = False
         self.is_unclean = False  # it may lack committed entries
         self.awaits_successor = True  # if its keys have expired early: a follower that has them is catching up
         self.admission = Admission()
-        self.step_ms = self._commit_ms = around.now_ms  # when its datastore last answered, and the last commit
+        self.step_ms = self._commit_ms = env.now_ms  # when its datastore last answered, and the last commit
 
     @property
     def is_sole(self) -> bool:
@@ -122,25 +125,25 @@ class Leader:
         return () if is_empty else self.in_sync
 
     def lags(self) -> list[tuple[str, int, int]]:
-        last, now_ms = self._copy.log.last, self._around.now_ms
+        last, now_ms = self._copy.log.last, self._env.now_ms
         return [
             (member, last - progress.clean, int(now_ms - progress.current_ms) if progress.clean < self._answered else 0)
-            for member, progress in (self._followers.items() if self.term > 0 else ())
+            for member, progress in (self._followers.items() if self.is_elected else ())
         ]
 
     def note_statuses(self, statuses: dict[str, Status]) -> None:
         able = (
             status.is_open and status.contents < Contents.LOST and not status.sync
             for one, status in statuses.items()
-            if one != self._around.me and status.is_member and status.epoch == self.term
+            if one != self._env.me and status.is_member and status.epoch == self.term
         )
-        self._around.has_news |= self.admission.update(statuses, self._around.now_ms, self._around.limits.timeout_ms)
+        self._env.has_update |= self.admission.update(statuses, self._env.now_ms, self._env.limits.timeout_ms)
         if 1 + sum(able) >= self._shard.majority:
-            self._quorum_ms = self._around.now_ms
+            self._quorum_ms = self._env.now_ms
         # A datastore that reconnects counts as absent no sooner than a node that is silent.
-        has_quorum = self.term > 0 and self._around.now_ms < self._quorum_ms + self._around.limits.silence_ms
+        has_quorum = self.is_elected and self._env.now_ms < self._quorum_ms + self._env.limits.silence_ms
         if has_quorum != self.has_quorum:
-            self.has_quorum, self._around.has_news = has_quorum, True
+            self.has_quorum, self._env.has_update = has_quorum, True
         if self.exchange is not None and self._first:
             self.exchange.find_receivers()
             self._release()
@@ -152,22 +155,22 @@ class Leader:
     def next_job(self) -> Job[None] | None:
         if not self._first:
             return self._begin()
-        if self._source.fetches and self.term > 0 and (job := self._source.next_job()):
+        if self._source.fetches and self.is_elected and (job := self._source.next_job()):
             return job
-        if self._around.now_ms > self._forget_ms + FORGET_MS:
-            self._forget_ms = self._around.now_ms
+        if self._env.now_ms > self._forget_ms + FORGET_MS:
+            self._forget_ms = self._env.now_ms
             self._outboxes.update(self._copy.commit)
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
-            self._copy.trim(min(self._keep_from(), self._source.keep_from), self._around.limits)
+            self._copy.trim(min(self._keep_from(), self._source.keep_from), self._env.limits)
         self._copy.log.compact()
-        if self.term > 0 and self._copy.dirty:
+        if self.is_elected and self._copy.dirty:
             return self._restate()
         if self.is_leaving:
-            self._around.has_news |= self.is_idle  # it steps down now, and not at the next heartbeat
+            self._env.has_update |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
-        if self.term > 0 and self._copy.expired_ms:
+        if self.is_elected and self._copy.expired_ms:
             return None if self.awaits_successor else self._accept_expiry()
         if self.exchange is not None and (job := self._remote_job(self.exchange)):
             return self._before_clients(job)
@@ -188,7 +191,7 @@ class Leader:
 
     def _begin(self) -> Job[None]:
         copy = self._copy
-        if self.term > 0:
+        if self.is_elected:
             has_lost_position = not copy.has_position
             if has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
                 yield from self._rebase()
@@ -198,18 +201,18 @@ class Leader:
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
             if copy.ballot.is_founder:
-                copy.promise(is_founder=False, base=self._around.host.nonce())
+                copy.promise(is_founder=False, base=self._env.host.nonce())
                 yield from copy.save()
             copy.promise(remembers=True)
         elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
             for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
                 copy.origins = copy.origins_with(entry.origins for entry in page)
                 yield from copy.datastore.pause()
-        self._first = copy.log.last + (self.term < 0)
+        self._first = copy.log.last + (not self.is_elected)
         self._answered = copy.log.last
-        for member in self._followers if self.term > 0 else ():
+        for member in self._followers if self.is_elected else ():
             self.on_follow(member)
-        self._around.has_news = True
+        self._env.has_update = True
         self._advance()
 
     def _rebase(self) -> Job[None]:
@@ -218,11 +221,11 @@ class Leader:
         log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
         if not copy.has_position and self.exchange is not None:  # so the other datacenters send all their keys
             copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
-            copy.origins[RESET] = self._around.host.nonce()
+            copy.origins[RESET] = self._env.host.nonce()
         self._source.end_scans()
         copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
         yield from copy.save()
-        copy.log.reset([*copy.log.terms, (-self._around.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
+        copy.log.reset([*copy.log.terms, (-self._env.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
         copy.contents = Contents.EXACT
         yield from copy.save()
 
@@ -234,7 +237,7 @@ class Leader:
         if doubts == copy.expiry_doubts:
             copy.expired_ms = 0
             yield from copy.save()
-        self._around.has_news = True
+        self._env.has_update = True
 
     def _restate(self, notes: Sequence[bytes] = ()) -> Job[None]:
         """Puts this replica's values of its dirty keys into the log."""
@@ -252,22 +255,22 @@ class Leader:
             yield from copy.save()
 
     def _execute(self, make: Callable[[], Job[Batch]]) -> Job[None]:
-        jumps = self._around.clock_jumps
+        jumps = self._env.clock_jumps
         batch = yield from make()
-        if jumps != self._around.clock_jumps:  # the datastore may have taken keys for expired that are not
+        if jumps != self._env.clock_jumps:  # the datastore may have taken keys for expired that are not
             raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
         self._append(batch)
 
     def _append(self, batch: Batch) -> None:
-        copy, entry, now_ms = self._copy, batch.entry, self._around.now_ms
+        copy, entry, now_ms = self._copy, batch.entry, self._env.now_ms
         packed = []
         if entry is not None:
-            self._around.note_large(batch.size_bytes)
+            self._env.note_large(batch.size_bytes)
             packed = [pack(entry)]
             copy.log.append([entry], packed)
             copy.origins = copy.origins_with((entry.origins,))
             self._uncommitted.append((entry.seq, now_ms))
-            self._around.host.on_written(entry.keys)
+            self._env.host.on_written(entry.keys)
             if self.exchange is not None and batch.last_remote is not None:
                 self.exchange.on_merged(*batch.last_remote, entry, has_writes=batch.arrivals is not None)
             elif self.exchange is not None and batch.arrivals is not None:
@@ -323,7 +326,7 @@ class Leader:
 
     def _answer_awaiting(self, asked: Asked) -> None:
         answer = asked[0], asked[1], AT_ANY, asked[2][0], b""
-        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._around.now_ms, [answer]))
+        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._env.now_ms, [answer]))
         self._answer()
 
     def on_follow(self, member: str, number: int = 0) -> None:
@@ -333,9 +336,9 @@ class Leader:
             self._drop([member])
             copy = self._copy
             bounds = copy.log.terms, copy.log.first, copy.log.last
-            outline = Outline(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
-            self._around.bulk.cancel(member, (self._shard.name, ENTRIES))
-            self._around.send(member, self._shard.name, outline)
+            log_info = LogInfo(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
+            self._env.bulk.cancel(member, (self._shard.name, ENTRIES))
+            self._env.send(member, self._shard.name, log_info)
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:
@@ -345,25 +348,25 @@ class Leader:
     def on_inquiry(self, sender: str, inquiry: Inquiry) -> None:
         """A request makes progress while the datastore works on it or on those before it, and then while entries are
         transferred and committed."""
-        around, origin = self._around, inquiry.origin
+        env, origin = self._env, inquiry.origin
         if inquiry.term != self.term:
             return
         since_ms = dict.fromkeys(self._batches.numbers_of(origin), self.step_ms if self._batches.running else 0.0)
-        sent_ms = (around.bulk.sent_ms(one, (self._shard.name, ENTRIES)) for one in self._followers)
+        sent_ms = (env.bulk.sent_ms(one, (self._shard.name, ENTRIES)) for one in self._followers)
         moved_ms = max((self._commit_ms, *sent_ms))
         for one in (one for waiting in self._waiting for one in waiting):
             own_ms = max(one.made_ms, moved_ms if one.seq > self._copy.commit else 0)
             since_ms |= {number: own_ms for _, own, _, number, _ in one.answers if own == origin}
-        is_stuck = around.now_ms > self.step_ms + STUCK_SHARE * around.limits.timeout_ms
+        is_stuck = env.now_ms > self.step_ms + STUCK_SHARE * env.limits.timeout_ms
         stuck = self._batches.hanging(origin) if is_stuck else []
-        idle_ms = {number: int(around.now_ms - own_ms) for number, own_ms in since_ms.items()}
-        around.send(sender, self._shard.name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
+        idle_ms = {number: int(env.now_ms - own_ms) for number, own_ms in since_ms.items()}
+        env.send(sender, self._shard.name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
 
     def report_interrupted(self) -> None:
         """The datastore's connection has ended. One of the requests that were running may have crashed it."""
         for (sender, origin), numbers in self._batches.running_by_origin().items():
             held = Held(self.term, origin, 0, {}, self._batches.hanging(origin), numbers)
-            self._around.send(sender, self._shard.name, held)
+            self._env.send(sender, self._shard.name, held)
 
     def on_ack(self, member: str, ack: Ack) -> None:
         progress = self._followers[member]
@@ -371,29 +374,29 @@ class Leader:
             return
         if ack.resume or not progress.next:
             progress.resume_at(ack.resume or ack.applied + 1)
-            self._around.bulk.cancel(member, (self._shard.name, ENTRIES))
+            self._env.bulk.cancel(member, (self._shard.name, ENTRIES))
         progress.note_ack(ack)
         if progress.next <= self._copy.log.last:
             self._catch_up(member, progress)
         if ack.resume and progress.next:
             self._send(member, progress, [])
         if ack.clean >= self._answered:
-            progress.current_ms = self._around.now_ms
-            if member not in self.in_sync and ack.clean >= self._first and self._around.now_ms >= progress.rejoin_ms:
-                self.in_sync, self._around.has_news = (*self.in_sync, member), True
+            progress.current_ms = self._env.now_ms
+            if member not in self.in_sync and ack.clean >= self._first and self._env.now_ms >= progress.rejoin_ms:
+                self.in_sync, self._env.has_update = (*self.in_sync, member), True
         self._advance()
 
     def _catch_up(self, member: str, progress: Progress) -> None:
         while progress.next <= self._copy.log.last and progress.has_room:
             if not (packed := self._copy.log.read(progress.next)):
-                self.on_follow(member)  # the outline shows it that it needs a full sync
+                self.on_follow(member)  # the LogInfo shows it that it needs a full sync
                 progress.next = 0
                 return
             self._send(member, progress, packed)
 
     def _send(self, member: str, progress: Progress, packed: Sequence[bytes]) -> None:
         append = Append(self.term, progress.next - 1, packed, self._round, self._copy.commit, self._keep_from())
-        self._around.send(member, self._shard.name, append)
+        self._env.send(member, self._shard.name, append)
         if packed:
             progress.note_sent(packed)
 
@@ -402,12 +405,12 @@ class Leader:
         for progress in self._followers.values():
             first = min(first, progress.applied + 1)
         if self.exchange is None:  # an isolated leader does not know what other datacenters have
-            return 0 if self._around.remote else first
+            return 0 if self._env.remote else first
         return min(first, self.exchange.keep_from)
 
     def tick(self) -> None:
-        if self._around.now_ms >= self._beat_ms + self._around.heartbeat_ms:
-            self._beat_ms = self._around.now_ms
+        if self._env.now_ms >= self._beat_ms + self._env.heartbeat_ms:
+            self._beat_ms = self._env.now_ms
             if len(self.in_sync) <= len(self._followers):
                 self._round += 1  # followers acknowledge a new round, and a dropped one rejoins with its Ack
             for member, progress in self._followers.items():
@@ -421,7 +424,7 @@ class Leader:
 
     def _advance(self) -> None:
         copy = self._copy
-        if self.term > 0 and self._first:
+        if self.is_elected and self._first:
             rounds, cleans = [self._round], [copy.log.last]
             for progress in self._followers.values():
                 rounds.append(progress.round)
@@ -434,24 +437,24 @@ class Leader:
     def _commit(self, seq: int) -> None:
         copy = self._copy
         assert copy.log.term_at(seq) == self.term and seq <= copy.log.last
-        copy.commit, self._commit_ms = seq, self._around.now_ms
+        copy.commit, self._commit_ms = seq, self._env.now_ms
         while self._uncommitted and self._uncommitted[0][0] <= seq:
             self._uncommitted.popleft()
         if not copy.ballot.log_id:
-            copy.promise(log_id=copy.log.founded_us() or self._around.host.nonce())
-            self._around.has_news = True
+            copy.promise(log_id=copy.log.founded_us() or self._env.host.nonce())
+            self._env.has_update = True
         if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
             copy.promise(unmerged_from=0, unmerged_origin=0)
-            self._around.has_news = True
+            self._env.has_update = True
         if self.exchange is not None:
             self.exchange.on_commit(is_urgent=bool(self._waiting[AT_EVERY_DATACENTER]))
 
     def _is_degraded(self) -> bool:
-        waited_ms = self._around.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
-        return not self.has_quorum or waited_ms > 2 * self._around.limits.silence_ms
+        waited_ms = self._env.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
+        return not self.has_quorum or waited_ms > 2 * self._env.limits.silence_ms
 
     def _answer(self) -> None:
-        copy, now_ms = self._copy, self._around.now_ms
+        copy, now_ms = self._copy, self._env.now_ms
         for level, waiting in enumerate(self._waiting):
             while waiting:
                 first = waiting[0]
@@ -473,15 +476,15 @@ class Leader:
         copy = self._copy
         self._early = seq
         if not copy.ballot.unmerged_from:
-            copy.promise(unmerged_from=copy.commit + 1, unmerged_origin=self._around.host.nonce())
-            self._around.has_news = True
+            copy.promise(unmerged_from=copy.commit + 1, unmerged_origin=self._env.host.nonce())
+            self._env.has_update = True
 
     def _drop(self, members: Sequence[str]) -> None:
         for member in members:
             if member in self.in_sync[1:]:
-                self.in_sync, self._around.has_news = tuple(one for one in self.in_sync if one != member), True
-                self._followers[member].rejoin_ms = self._around.now_ms + self._around.heartbeat_ms
-                self._around.host.count("log_followers_dropped")
+                self.in_sync, self._env.has_update = tuple(one for one in self.in_sync if one != member), True
+                self._followers[member].rejoin_ms = self._env.now_ms + self._env.heartbeat_ms
+                self._env.host.count("log_followers_dropped")
 
     def _reply(self, unanswered: Unanswered, is_early: bool) -> None:
         self._answered = max(self._answered, unanswered.seq)
@@ -490,8 +493,8 @@ class Leader:
             by_origin.setdefault((sender, origin), []).append((number, reply))
         for (sender, origin), replies in by_origin.items():
             message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies)
-            if self.exchange is not None and origin < RESET and datacenter_of(sender) != self._around.datacenter:
+            if self.exchange is not None and origin < RESET and datacenter_of(sender) != self._env.datacenter:
                 message = message._replace(after=self.exchange.send_now(unanswered.sent))
-            self._around.send(sender, self._shard.name, message)
+            self._env.send(sender, self._shard.name, message)
         if unanswered.messages:
-            self._around.host.publish(unanswered.messages)
+            self._env.host.publish(unanswered.messages)

@@ -30,7 +30,7 @@ from dynomite_mp.datastore.interface import (
     JournalledRecord,
 )
 from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
 from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
 from dynomite_mp.replication.log.ports import Disk, Limits
@@ -175,7 +175,7 @@ class LocalCopy:
             return max(self.ballot.floor, self.log.position_at(self.log.first - 1))
         if not self.has_position:
             return self.ballot.floor if self.remains else START
-        is_ahead = self.contents is Contents.AHEAD or self.log.term < 0
+        is_ahead = self.contents is Contents.AHEAD or role_of(self.log.term) is Role.ISOLATED_LEADER
         return max(self.log.position_at(self.log.last) if self.dirty else START, self._ahead if is_ahead else START)
 
     def mark_dirty(self, keys: Iterable[bytes], seq: int) -> None:
@@ -215,7 +215,7 @@ class LocalCopy:
     def _record(
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
     ) -> bytes:
-        ahead = self._ahead if term > 0 else max(self._ahead, self.log.position_at(seq))
+        ahead = self._ahead if role_of(term) is Role.LEADER else max(self._ahead, self.log.position_at(seq))
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
@@ -319,7 +319,7 @@ class LocalCopy:
             self._doubt("its log ends before the stored position")
         if is_next or (self.ballot.unmerged_from and record.seq > last):
             self.contents = max(self.contents, Contents.AHEAD)
-            self._ahead = (record.term, record.seq) if record.term > 0 else self._ahead
+            self._ahead = (record.term, record.seq) if role_of(record.term) is Role.LEADER else self._ahead
             self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)
         elif self.ballot.unmerged_from:
             self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has

@@ -34,6 +34,7 @@ from dynomite_mp.protocol.log.messages import (
     opened,
 )
 from dynomite_mp.replication.log.coordinator import Coordinator
+from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
@@ -41,7 +42,6 @@ from dynomite_mp.replication.log.recalls import Recall, Recalled
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending
-from dynomite_mp.replication.log.surroundings import LARGE_BYTES, Surroundings
 
 CAN_SEND: Final = attrgetter("can_send")
 
@@ -67,13 +67,13 @@ class LogNode:
         self.peers = Peers(
             me, sorted({member for shard in (*shards, *remote_shards) for member in shard.members}), limits
         )
-        self._around = around = Surroundings(me, self.peers, host, limits, remote)
+        self._env = env = Environment(me, self.peers, host, limits, remote)
         self._boot = host.nonce()
-        self.replicas = {shard.name: Replica(around, shard, has_crashed) for shard in shards if me in shard.members}
+        self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
         self.outboxes = Outboxes()
-        others = [Coordinator(around, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
+        others = [Coordinator(env, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
         self.coordinators = [
-            Coordinator(around, shard, self.outboxes, partial(self.statuses, shard), others) for shard in shards
+            Coordinator(env, shard, self.outboxes, partial(self.statuses, shard), others) for shard in shards
         ]
         self._all = [*self.coordinators, *others]
         self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
@@ -99,24 +99,24 @@ class LogNode:
     # ---- events
 
     def read_clock(self) -> None:
-        self._around.read_clock()
+        self._env.read_clock()
 
     def on_link(self, member: str, is_linked: bool, *, has_ended: bool = False) -> None:
         if member in self.peers.all:
             self.peers.note_link(member, is_linked, has_ended)
-            self._has_changed = self._around.has_news = True
+            self._has_changed = self._env.has_update = True
 
     def on_datastore(self, shard: Shard, is_connected: bool) -> None:
         self.connection += 1
         self.replicas[shard.name].on_connection(is_connected)
 
     def on_datastore_replies(self, shard: Shard, replies: list[bytes]) -> None:
-        self._around.read_clock()
+        self._env.read_clock()
         self.replicas[shard.name].on_replies(replies)
 
     def note_large(self, size_bytes: int) -> None:
         """To be called before a value is copied."""
-        self._around.note_large(size_bytes)
+        self._env.note_large(size_bytes)
 
     def on_frame(self, frame: bytes | bytearray, *, is_direct: bool = True) -> None:
         if len(frame) > LARGE_BYTES:
@@ -124,22 +124,22 @@ class LogNode:
         sender, messages = opened(frame)
         if sender not in self.peers.all:
             return
-        self._around.read_clock()
-        if self.peers.note_frame(sender, self._around.now_ms, is_direct=is_direct):
+        self._env.read_clock()
+        if self.peers.note_frame(sender, self._env.now_ms, is_direct=is_direct):
             self._host.reconnect(sender)  # it hears this node only on this node's connection, and soon leads alone
         for shard, message in messages:
             if type(message) is Heartbeat:
                 if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
                     self._reconsider()  # the messages behind it may be for the role that follows from it
             elif type(message) is Part:
-                receipt, whole = self._around.bulk.on_part(sender, shard, message, self._around.now_ms)
-                self._around.send(sender, shard, receipt)
+                receipt, whole = self._env.bulk.on_part(sender, shard, message, self._env.now_ms)
+                self._env.send(sender, shard, receipt)
                 if whole is not None:
                     self.on_frame(whole, is_direct=is_direct)
             elif type(message) is Receipt:
-                self._around.bulk.on_receipt(sender, shard, message, self._around.now_ms)
+                self._env.bulk.on_receipt(sender, shard, message, self._env.now_ms)
             elif type(message) is Busy:
-                self.peers.all[sender].busy_until_ms = self._around.now_ms + message.for_ms
+                self.peers.all[sender].busy_until_ms = self._env.now_ms + message.for_ms
             elif type(message) is not Relay:
                 self._deliver(sender, shard, message)
             elif message.target == self._me:
@@ -163,13 +163,13 @@ class LogNode:
             replica.on_message(sender, message)
 
     def tick(self) -> None:
-        around = self._around
-        around.read_clock()
-        if around.now_ms >= self._beat_ms + around.heartbeat_ms * 0.9:
-            around.has_news = True
+        env = self._env
+        env.read_clock()
+        if env.now_ms >= self._beat_ms + env.heartbeat_ms * 0.9:
+            env.has_update = True
         elif any(replica.role is None for replica in self.replicas.values()):
             self._has_changed = True
-        around.bulk.tick(around.now_ms)
+        env.bulk.tick(env.now_ms)
         for replica in () if self._is_frozen else self.replicas.values():
             replica.tick()
         for coordinator in self._all:
@@ -179,11 +179,11 @@ class LogNode:
         """Takes a sample of the reads that `reader` has answered. All replicas evict, and each counts a read once."""
         for member in shard.members:
             if member != reader:
-                self._around.send(member, shard.name, Touch(keys))
+                self._env.send(member, shard.name, Touch(keys))
 
     def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
         """Every leader gets the order, and those that it is for log it."""
-        deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         for coordinator in self._all:
             if coordinator.leader:
                 order = rule, datacenter, is_forced
@@ -193,12 +193,12 @@ class LogNode:
         """Pass an operator's order to every reachable replica of every datacenter."""
         for coordinator in self._all:
             for member in coordinator.shard.members:
-                self._around.send(member, coordinator.shard.name, order)
+                self._env.send(member, coordinator.shard.name, order)
 
     def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
         """The shard's leader asks that datacenter for the whole values."""
         pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys))
-        pending.deadline_ms = self._around.now_ms + self._around.limits.timeout_ms
+        pending.deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         self.coordinators[list(self.shards).index(shard)].enqueue(pending)
 
     def recall(self, command: bytes) -> Callable[[Recalled], None] | None:
@@ -206,7 +206,7 @@ class LogNode:
 
         def ask(coordinator: Coordinator, recall: Recall, then: Recalled) -> None:
             if coordinator.leader:
-                coordinator.enqueue(recall.request(self._around.now_ms + self._around.limits.timeout_ms, then))
+                coordinator.enqueue(recall.request(self._env.now_ms + self._env.limits.timeout_ms, then))
             else:
                 then(None)
 
@@ -223,7 +223,7 @@ class LogNode:
 
     def clock_skews_us(self) -> dict[str, int]:
         """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
-        return self._around.clock_skews_us()
+        return self._env.clock_skews_us()
 
     @property
     def is_idle(self) -> bool:
@@ -237,7 +237,7 @@ class LogNode:
 
     def freeze(self, is_frozen: bool) -> None:
         """Frozen replicas keep their roles and their positions, as if their process were paused."""
-        self._around.has_news |= is_frozen != self._is_frozen
+        self._env.has_update |= is_frozen != self._is_frozen
         self._is_frozen = is_frozen
         for replica in self.replicas.values():
             replica.is_frozen = is_frozen
@@ -248,43 +248,43 @@ class LogNode:
 
     def set_limits(self, limits: Limits) -> None:
         """Only the timeout may differ from that at the start."""
-        self._around.limits = limits
+        self._env.limits = limits
 
     def note_order(self) -> None:
         """To be called after a replica's `is_leaving` or `is_resting` was changed."""
-        self._around.has_news = True
+        self._env.has_update = True
 
     # ---- acting
 
     def _reconsider(self) -> None:
         self._has_changed = False
-        if self.peers.refresh(self._around.now_ms):
-            self._around.has_news = True
+        if self.peers.refresh(self._env.now_ms):
+            self._env.has_update = True
         for replica in () if self._is_frozen else self.replicas.values():
             replica.reconsider()
         if not self._is_frozen:
-            self._around.stepped_back_from_ms = 0
+            self._env.stepped_back_from_ms = 0
         for coordinator in self._all:
             coordinator.choose_leader()
 
     def flush(self) -> None:
-        around = self._around
-        has_news = False
+        env = self._env
+        has_update = False
         while True:
-            if self._has_changed or around.has_news:
-                has_news, around.has_news = has_news or around.has_news, False
+            if self._has_changed or env.has_update:
+                has_update, env.has_update = has_update or env.has_update, False
                 self._reconsider()
             for coordinator in self._all:
                 coordinator.flush()
-            while around.own:
-                self._deliver(self._me, *around.own.popleft())
+            while env.own:
+                self._deliver(self._me, *env.own.popleft())
             for replica in self.replicas.values():
                 replica.pump()
-            if not (around.own or around.has_news or self._can_send_more()):
+            if not (env.own or env.has_update or self._can_send_more()):
                 break
-        if has_news:
+        if has_update:
             self._beat()
-        if around.outgoing or around.bulk.queues:
+        if env.outgoing or env.bulk.queues:
             self._send_all()
         for coordinator in self.coordinators:
             coordinator.outbox.acknowledge()
@@ -294,12 +294,12 @@ class LogNode:
 
     def _beat(self) -> None:
         """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
-        around, peers, host = self._around, self.peers, self._host
-        self._beat_ms = around.now_ms
+        env, peers, host = self._env, self.peers, self._host
+        self._beat_ms = env.now_ms
         statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
         times = self._boot, host.monotonic_us(), host.wall_us()
         outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox.since) is not None}
-        around.outboxes = outboxes
+        env.outboxes = outboxes
         for member, peer in peers.all.items():
             heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION, outboxes)
             if peers.routes.get(member) != member:
@@ -307,21 +307,21 @@ class LogNode:
                 host.send(member, frame)
                 if member not in peers.routes and (route := peers.route_to(member)) not in ("", member):
                     host.send(route, frame_of(self._me, [("", Relay(member, frame))]))
-            around.outgoing.setdefault(member, []).insert(0, ("", heartbeat))
+            env.outgoing.setdefault(member, []).insert(0, ("", heartbeat))
 
     def _send_all(self) -> None:
-        around = self._around
-        outgoing, around.outgoing, queues = around.outgoing, {}, around.bulk.queues
+        env = self._env
+        outgoing, env.outgoing, queues = env.outgoing, {}, env.bulk.queues
         for member in queues:
             outgoing.setdefault(member, [])
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
                 peer = self.peers.all[member]
-                is_bulk = member in queues or (peer.is_current and around.now_ms < around.busy_until_ms)
+                is_bulk = member in queues or (peer.is_current and env.now_ms < env.busy_until_ms)
                 frame = b"" if is_bulk else frame_of(self._me, messages)
-                if frame and (len(frame) <= around.limits.part_bytes or not peer.is_current):
+                if frame and (len(frame) <= env.limits.part_bytes or not peer.is_current):
                     frames = [compressed(frame) if peer.is_remote else frame]
                 else:
-                    frames = around.bulk.frames(member, messages, around.now_ms)
+                    frames = env.bulk.frames(member, messages, env.now_ms)
                 for one in frames:
                     self._host.send(route, one if route == member else frame_of(self._me, [("", Relay(member, one))]))

@@ -17,10 +17,10 @@ from typing import Any, Final
 
 from dynomite_mp.protocol.log.entries import Write, pack, unpack
 from dynomite_mp.protocol.log.messages import AT_ANY, BLIND
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.stream import Pending, Stream
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -32,10 +32,10 @@ class Outbox:
     """That of another datacenter's shard has no `records`, and stays empty."""
 
     def __init__(
-        self, around: Surroundings, shard: str, stream: Stream, outboxes: Outboxes, records: Records | None
+        self, env: Environment, shard: str, stream: Stream, outboxes: Outboxes, records: Records | None
     ) -> None:
-        self._around = around
-        self._host = around.host
+        self._env = env
+        self._host = env.host
         self._shard = shard
         self._stream = stream
         self._outboxes = outboxes
@@ -59,7 +59,7 @@ class Outbox:
             records = self._records.read(number, 1 << 20)
             number = max(number + len(records), self._records.first)  # behind a damaged record, which was reported
             for origin, requests in map(unpack, records):
-                stream = streams.setdefault(origin, Stream(self._around, self._shard, origin, lambda *_: None))
+                stream = streams.setdefault(origin, Stream(self._env, self._shard, origin, lambda *_: None))
                 for own, kind, level, protocol, payload, since, timestamp in requests:
                     stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
         return list(streams.values())
@@ -147,7 +147,7 @@ class Outbox:
         while self.earlier and not self.earlier[0]:
             del self.earlier[0]
         if self.earlier:
-            self.earlier[0].aim(self._stream.leader, self._stream.term)
+            self.earlier[0].set_leader(self._stream.leader, self._stream.term)
             self.earlier[0].send([])
 
     def acknowledge(self) -> None:
@@ -162,18 +162,18 @@ class Outbox:
 
     def _leader_time_us(self) -> int:
         """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
-        if self.leader == self._around.me:
+        if self.leader == self._env.me:
             return self._host.wall_us()
-        offset_us = self._around.peers.offset_us(self.leader)
+        offset_us = self._env.peers.offset_us(self.leader)
         return 0 if offset_us is None else self._host.monotonic_us() + offset_us
 
     def _uncertainty_us(self, timestamp: int) -> int:
         """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
         past, so a replica that is in sync knows exactly which writes had ended."""
-        if self.leader == self._around.me:
+        if self.leader == self._env.me:
             return 0
-        lowest_us = self._host.monotonic_us() + self._around.peers.lowest_offset_us(self.leader)
-        bounds = lowest_us, self._around.applied_us.get(self._shard, 0)
+        lowest_us = self._host.monotonic_us() + self._env.peers.lowest_offset_us(self.leader)
+        bounds = lowest_us, self._env.applied_us.get(self._shard, 0)
         return timestamp - max((one for one in bounds if 0 < one <= timestamp), default=timestamp)
 
     # ---- confirmations
@@ -192,14 +192,14 @@ class Outbox:
     def tick(self) -> None:
         if self.earlier:
             self.earlier[0].tick()
-        if self._around.now_ms > self._trimmed_ms + self._around.heartbeat_ms:
+        if self._env.now_ms > self._trimmed_ms + self._env.heartbeat_ms:
             self.trim()
 
     def trim(self) -> None:
         """A record is confirmed when its last request is."""
         if self._records is None or self._records.last < self._records.first or self.earlier:
             return
-        self._trimmed_ms = self._around.now_ms
+        self._trimmed_ms = self._env.now_ms
         try:
             if not self._unconfirmed:
                 self._records.reset(self._records.last)

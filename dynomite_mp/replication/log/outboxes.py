@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.stream import Pending
-from dynomite_mp.replication.log.surroundings import Surroundings
 
 
 class ShardOutbox(Protocol):
@@ -37,14 +37,14 @@ class OutboxHistory:
     """How much of its log a leader keeps for outboxes. An absent node may return with overwrites in its outbox, and
     they must not undo the writes of its absence."""
 
-    def __init__(self, around: Surroundings, shard: str) -> None:
-        self._around = around
+    def __init__(self, env: Environment, shard: str) -> None:
+        self._env = env
         self._shard = shard
-        self._since = {one: 0 for one, peer in around.peers.all.items() if not peer.is_remote}
+        self._since = {one: 0 for one, peer in env.peers.all.items() if not peer.is_remote}
         self.keep_from = 0
 
     def update(self, commit: int) -> None:
-        peers = self._around.peers
+        peers = self._env.peers
         for member in filter(peers.routes.__contains__, self._since):
             self._since[member] = peers.all[member].outboxes.get(self._shard, commit)
-        self.keep_from = 1 + min((self._around.outboxes.get(self._shard, commit), *self._since.values()))
+        self.keep_from = 1 + min((self._env.outboxes.get(self._shard, commit), *self._since.values()))

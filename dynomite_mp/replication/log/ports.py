@@ -29,7 +29,7 @@ class Limits(NamedTuple):
     """Another datacenter answers the reads of a shard that has no leader."""
     homes: Sequence[tuple[str, str]] = ()
     """Each rule, such as "database 1", with its first home datacenter."""
-    seniors: Sequence[str] = ()
+    preferred: Sequence[str] = ()
     """The nodes in the order in which fan-out chose the primary. The first with keys wins a shard's first election,
     because clients have seen its values."""
     is_founder: bool = False

@@ -24,7 +24,17 @@ from dynomite_mp.datastore.interface import DatastoreTrouble, Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Status, Vote, VoteRequest, known
+from dynomite_mp.protocol.log.messages import (
+    Contents,
+    Decision,
+    Handicap,
+    Remains,
+    Role,
+    Status,
+    Vote,
+    VoteRequest,
+    known,
+)
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
 from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, lacks_values
@@ -41,11 +51,11 @@ from dynomite_mp.replication.log.election import (
     verdict,
 )
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.surroundings import LARGE_BYTES, Surroundings
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -59,27 +69,27 @@ HAS_OTHER_LOG: Final = (
 
 
 class Replica:
-    def __init__(self, around: Surroundings, shard: Shard, has_crashed: bool) -> None:
-        self._around = around
-        self._host = host = around.host
+    def __init__(self, env: Environment, shard: Shard, has_crashed: bool) -> None:
+        self._env = env
+        self._host = host = env.host
         self.shard = shard
-        origins_most = 4 * len(around.peers.all) + 16
+        origins_most = 4 * len(env.peers.all) + 16
         self.copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
-        self.source = Source(around, shard, self.copy)
-        self._copier = Copier(around, shard, self.copy, self.source)
+        self.source = Source(env, shard, self.copy)
+        self._copier = Copier(env, shard, self.copy, self.source)
         self.role: Leader | Follower | None = None
         self.is_leaving = False
         self.is_resting = False  # by an operator's order
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
-        self._yields_ms = around.limits.silence_ms / 2 if is_prepared and shard.members[0] != around.me else 0.0
-        self.is_frozen = False  # see LogNode.freeze; it runs only chores
+        self._yields_ms = env.limits.silence_ms / 2 if is_prepared and shard.members[0] != env.me else 0.0
+        self.is_frozen = False  # see LogNode.freeze; it runs only tasks
         self._is_connected = self._is_open = self._is_readable = self._can_lead = False
         self._job: Job[None] | None = None
         self._job_ms = self._open_ms = self._check_ms = 0.0
         self._trouble = ""
         self._leader = ""
-        self._leaderless_ms = around.now_ms
+        self._leaderless_ms = env.now_ms
         self._may_stand_ms: float | None = None
         self._votes: dict[str, Status] | None = None
         self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
@@ -87,7 +97,7 @@ class Replica:
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = False
         self._touched: set[bytes] = set()
-        self._chores: deque[Job[None]] = deque()
+        self._tasks: deque[Job[None]] = deque()
 
     # ---- what others see
 
@@ -150,10 +160,10 @@ class Replica:
             return DATASTORE_CLOCK
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
-        others = (one for one in self._around.peers.routes if one in self.shard.members and self._is_other_log(one))
+        others = (one for one in self._env.peers.routes if one in self.shard.members and self._is_other_log(one))
         if not self._leader and (other := next(others, "")):
             return HAS_OTHER_LOG % other
-        is_waiting = self._around.now_ms > self._leaderless_ms + self._around.limits.timeout_ms / 2
+        is_waiting = self._env.now_ms > self._leaderless_ms + self._env.limits.timeout_ms / 2
         if is_waiting and (stuck := self.diagnosis()):
             start = f"start {', '.join(stuck.waits_for)}, or " if stuck.waits_for else ""
             return f"{stuck.reason}; {start}run `dynomite-mp recover`"
@@ -168,9 +178,10 @@ class Replica:
     def has_left(self) -> bool:
         """Whether a leaving replica may stop. It stays to vote, because two candidates would tie without it."""
         statuses = self.statuses()
-        if statuses.pop(self._around.me).term:
+        if statuses.pop(self._env.me).role:
             return False
-        is_led = any(one.term < 0 or 0 < one.term >= self.copy.ballot.epoch for one in statuses.values())
+        leaders = (one for one in statuses.values() if one.role)
+        is_led = any(one.role is Role.ISOLATED_LEADER or one.term >= self.copy.ballot.epoch for one in leaders)
         return is_led or not any(one.can_lead for one in statuses.values())
 
     # ---- the datastore connection
@@ -188,13 +199,13 @@ class Replica:
     def pump(self) -> None:
         """Starts the next job, if the connection is free."""
         while self._job is None and self._is_connected and not self.is_resting:
-            now_ms = self._around.now_ms
-            if self.is_frozen and not (self._is_open and self._chores):
+            now_ms = self._env.now_ms
+            if self.is_frozen and not (self._is_open and self._tasks):
                 return
             if not self._is_open:
                 self._job = self._open() if now_ms >= self._open_ms else None
-            elif self._chores and self.copy.contents is not Contents.UNKNOWN:
-                self._job = self._chores.popleft()
+            elif self._tasks and self.copy.contents is not Contents.UNKNOWN:
+                self._job = self._tasks.popleft()
             else:
                 self._job = self._guarded(self.role.next_job) if self.role is not None else None
                 if self._job is None and self._is_open and now_ms > self._check_ms + CHECK_MS:
@@ -213,7 +224,7 @@ class Replica:
         except StopIteration:
             self._job = None
             if self.role is None:
-                self._around.has_news = True
+                self._env.has_update = True
         except DatastoreTrouble as trouble:
             self._close(str(trouble))
         except OSError as failure:
@@ -223,11 +234,11 @@ class Replica:
             self._close(f"an internal error has ended a transaction: {defect!r:.200}; report it with this node's log")
             raise
         else:
-            self._job_ms = self._around.now_ms
+            self._job_ms = self._env.now_ms
             if isinstance(self.role, Leader):
                 self.role.step_ms = self._job_ms
             if len(exchange.payload) > LARGE_BYTES:
-                self._around.note_large(len(exchange.payload))
+                self._env.note_large(len(exchange.payload))
             self._host.exchange(self.shard, exchange)
 
     def _guarded(self, action: Any, *arguments: Any) -> Any:
@@ -240,22 +251,22 @@ class Replica:
             return None
 
     def _on_disk_failure(self, failure: OSError) -> None:
-        self._around.has_news |= self._is_open
+        self._env.has_update |= self._is_open
         self._is_open, self._votes = False, None
-        self._open_ms = self._around.now_ms + self._around.heartbeat_ms
+        self._open_ms = self._env.now_ms + self._env.heartbeat_ms
         self._set_role(None)
         self._set_readable(False)
         self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
         with suppress(OSError):  # it is reported already
-            self.copy.log.make_room(self.copy.commit + 1, self._around.limits.log_bytes)
+            self.copy.log.make_room(self.copy.commit + 1, self._env.limits.log_bytes)
 
     def _close(self, trouble: str) -> None:
         """What the datastore holds is read anew before anything else is done."""
         self._job, self._is_open, self._votes = None, False, None
         self._set_role(None)
-        self._around.has_news = True
+        self._env.has_update = True
         if trouble:
-            self._open_ms = self._around.now_ms + (self._around.heartbeat_ms if self._trouble else 0)
+            self._open_ms = self._env.now_ms + (self._env.heartbeat_ms if self._trouble else 0)
             self._report(trouble)
 
     def _report(self, trouble: str) -> None:
@@ -269,12 +280,12 @@ class Replica:
         self._copier.stop()  # the datastore may have lost what was copied, and its cursors
         self.source.end_scans()
         try:
-            yield from copy.open(self._around.wall_ms() + self._around.limits.skew_ms)
+            yield from copy.open(self._env.wall_ms() + self._env.limits.skew_ms)
             yield from self._note_what_it_may_lose()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
-        self._is_open, self._trouble, self._check_ms = True, "", self._around.now_ms
+        self._is_open, self._trouble, self._check_ms = True, "", self._env.now_ms
 
     def _check(self) -> Job[None]:
         """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
@@ -291,8 +302,8 @@ class Replica:
 
     def _note_what_it_may_lose(self) -> Job[None]:
         if len(self.shard.members) > 1 and self.copy.contents is not Contents.UNKNOWN:  # else no peer has its keys
-            yield from self.copy.read_datastore_clock(self._around.limits.skew_ms)
-            self._around.has_news |= bool(self.copy.expired_ms)
+            yield from self.copy.read_datastore_clock(self._env.limits.skew_ms)
+            self._env.has_update |= bool(self.copy.expired_ms)
             if self.copy.datastore.evicts and self.copy.datastore.can_keep_all_keys:
                 self.copy.promise(may_have_evicted=True)
 
@@ -304,22 +315,22 @@ class Replica:
             self.copy.mark_dirty(keys, self.copy.log.last + 1)
             yield from self.copy.save()
 
-        self._chores.append(mark())
+        self._tasks.append(mark())
 
     def remove(self, keys: Sequence[bytes]) -> None:
         """Deletes keys that are of no shard of this node."""
-        self._chores.append(self.copy.save(keys))
+        self._tasks.append(self.copy.save(keys))
 
-    def add_chore(self, job: Job[None]) -> None:
+    def add_task(self, job: Job[None]) -> None:
         """It runs between two transactions. It is dropped if the connection ends meanwhile."""
-        self._chores.append(job)
+        self._tasks.append(job)
 
     @property
     def has_job(self) -> bool:
         return self._job is not None
 
     def has_reloaded(self, keys: Sequence[bytes]) -> bool:
-        return not self._chores and self._is_readable and self.copy.dirty.keys().isdisjoint(keys)
+        return not self._tasks and self._is_readable and self.copy.dirty.keys().isdisjoint(keys)
 
     def _touch(self, keys: Sequence[bytes]) -> None:
         def touch() -> Job[None]:
@@ -327,12 +338,12 @@ class Replica:
             yield from self.copy.datastore.touch(touched)
 
         if keys and not self._touched:
-            self._chores.append(touch())
+            self._tasks.append(touch())
         self._touched.update(keys[: TOUCHED_MOST - len(self._touched)])
 
     def _set_readable(self, is_readable: bool) -> None:
         if is_readable != self._is_readable:
-            self._is_readable, self._around.has_news = is_readable, True
+            self._is_readable, self._env.has_update = is_readable, True
             self._host.serve_reads(self.shard, is_readable)
 
     # ---- messages
@@ -376,7 +387,7 @@ class Replica:
         elif kind is Vote:
             if self._votes is not None:
                 self._votes[sender] = known(Status, message.status)
-                self._around.has_news = True
+                self._env.has_update = True
         elif isinstance(role, Leader) and role.term == message.epoch:
             if kind is messages.Ack:
                 role.on_ack(sender, message)
@@ -385,8 +396,8 @@ class Replica:
         elif isinstance(role, Follower) and role.leader == sender:
             if kind is messages.Append:
                 role.on_append(message)
-            elif kind is messages.Outline:
-                role.on_outline(message)
+            elif kind is messages.LogInfo:
+                role.on_log_info(message)
 
     def _on_vote_request(self, sender: str, request: VoteRequest) -> None:
         ballot, own = self.copy.ballot, self.status()
@@ -397,19 +408,19 @@ class Replica:
             self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_founding())
             if request.position == START and self.copy.contents is Contents.UNKNOWN:
                 self.copy.promise(is_founder=True)
-            self._around.send(sender, self.shard.name, Vote(request.epoch, self.status()))
+            self._env.send(sender, self.shard.name, Vote(request.epoch, self.status()))
 
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
         """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
         Otherwise two replicas could depose each other in turn."""
         if epoch > self.copy.ballot.epoch:
-            if voted_for != self._around.me:
-                self._yields_ms = self._around.now_ms + self._around.limits.silence_ms / 2
-            if not (isinstance(self.role, Leader) and self.role.term < 0):
+            if voted_for != self._env.me:
+                self._yields_ms = self._env.now_ms + self._env.limits.silence_ms / 2
+            if not isinstance(self.role, Leader) or self.role.is_elected:
                 self._set_role(None)
             self._votes = None
         self.copy.promise(epoch=epoch, voted_for=voted_for, **changes)
-        self._around.has_news = True
+        self._env.has_update = True
 
     # ---- an operator's orders
 
@@ -427,12 +438,12 @@ class Replica:
         """Declare members lost for good, or name the winner of the next unclean election."""
         self._guarded(self._update_decision)
         before, statuses = self.copy.ballot.decision, self.statuses()
-        absent = set(awaited(self.shard, statuses, Decision())) - {self._around.me}
+        absent = set(awaited(self.shard, statuses, Decision())) - {self._env.me}
         members = [one for one in self.shard.members if (one in lost and one in absent) or one in before.lost]
         decision = Decision(before.serial + 1, tuple(members), leader if leader in statuses else before.leader)
         if decision[1:] != before[1:]:
             self._guarded(partial(self.copy.promise, decision=decision))
-            self._around.has_news = True
+            self._env.has_update = True
 
     def force_election(self) -> None:
         """Do without every replica that is absent, if the shard is waiting."""
@@ -449,42 +460,42 @@ class Replica:
         """A decision ends at the other replicas before a lost member counts in a majority again. Otherwise one of
         them could later be elected without it, and would undo what that majority has committed. So such a member
         joins anew, like one on a new disk, and no replica takes over a decision until it joins."""
-        heard, me, copy = self._heard(), self._around.me, self.copy
+        heard, me, copy = self._heard(), self._env.me, self.copy
         if not (decisions := decisions_in(heard)):
             return
         if me in max(decisions).lost and copy.ballot.is_member:
             self._set_role(None)
             copy.promise(is_member=False, remembers=False, decision=Decision())
-            self._votes, heard[me], self._around.has_news = None, self.status(), True
-        decision = current_decision(decisions, heard, self._around.peers.is_current)
+            self._votes, heard[me], self._env.has_update = None, self.status(), True
+        decision = current_decision(decisions, heard, self._env.peers.is_current)
         may_take = copy.ballot.is_member or set(decision.lost) <= set(copy.ballot.decision.lost)
         if decision != copy.ballot.decision and (may_take or may_join(self.shard, me, heard, decision)):
             copy.promise(decision=decision)
-            self._around.has_news = True
+            self._env.has_update = True
 
     # ---- its role
 
     def statuses(self) -> dict[str, Status]:
         """Of the replicas of this log that are reachable and not declared lost, and of this one."""
         heard, lost = self._heard(), self.copy.ballot.decision.lost
-        return {one: own for one, own in heard.items() if one not in lost or one == self._around.me} if lost else heard
+        return {one: own for one, own in heard.items() if one not in lost or one == self._env.me} if lost else heard
 
     def _heard(self) -> dict[str, Status]:
         found = {
-            member: self._around.peers.status_of(member, self.shard.name)
+            member: self._env.peers.status_of(member, self.shard.name)
             for member in self.shard.members
-            if member != self._around.me
+            if member != self._env.me
         }
         others = {member: status for member, status in found.items() if status and not self._is_other_log(member)}
-        return {self._around.me: self.status(), **others}
+        return {self._env.me: self.status(), **others}
 
     def _is_other_log(self, member: str) -> bool:
-        status, own = self._around.peers.all[member].statuses.get(self.shard.name), self.copy.ballot.log_id
+        status, own = self._env.peers.all[member].statuses.get(self.shard.name), self.copy.ballot.log_id
         return status is not None and 0 not in (status.log_id, own) and status.log_id != own
 
     def tick(self) -> None:
         if self.role is not None:
-            self._around.has_news |= self.is_leaving and isinstance(self.role, Leader) and self.role.is_sole
+            self._env.has_update |= self.is_leaving and isinstance(self.role, Leader) and self.role.is_sole
             self._guarded(self.role.tick)
 
     def reconsider(self) -> None:
@@ -499,66 +510,66 @@ class Replica:
         self._update_decision()
         statuses = self.statuses()
         self._follow_epochs(statuses)
-        me, role, epoch = self._around.me, self.role, self.copy.ballot.epoch
+        me, role, epoch = self._env.me, self.role, self.copy.ballot.epoch
         elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
         if elected and self.copy.ballot.is_member:  # else it may have voted against that leader since
             self._follow(elected, statuses[elected])
             return
         if isinstance(role, Follower) or (role is not None and not self._may_go_on(role, statuses)):
             self._set_role(None)
-        if not isinstance(self.role, Leader) or self.role.term < 0:
+        if not (isinstance(self.role, Leader) and self.role.is_elected):
             self._set_leader("")
             self._seek_leader({**statuses, me: self.status()})
         if isinstance(self.role, Leader):
             self.role.note_statuses(statuses)
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
             self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
-            others = filter(self._around.peers.is_current, self.role.in_sync[1:])
+            others = filter(self._env.peers.is_current, self.role.in_sync[1:])
             self.copy.datastore.yield_when_full(any(_is_fit(statuses[one], Handicap.NONE) for one in others))
 
     def _set_can_lead(self) -> None:
-        now_ms, limits = self._around.now_ms, self._around.limits
-        since_ms = max(self._job_ms, self._around.busy_until_ms)
+        now_ms, limits = self._env.now_ms, self._env.limits
+        since_ms = max(self._job_ms, self._env.busy_until_ms)
         patience_ms = max(BUSY_SHARE * limits.timeout_ms, self.source.patience_ms)
         is_stalled = self._job is not None and now_ms > since_ms + patience_ms
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
-        is_chosen = self.copy.ballot.decision.leader == self._around.me or isinstance(self.role, Leader)
+        is_chosen = self.copy.ballot.decision.leader == self._env.me or isinstance(self.role, Leader)
         can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)
         if can_lead != self._can_lead:
-            self._can_lead, self._can_lead_ms, self._around.has_news = can_lead, now_ms, True
+            self._can_lead, self._can_lead_ms, self._env.has_update = can_lead, now_ms, True
 
     def _note_if_irreplaceable(self) -> None:
         """A wrong clock costs only expiring keys. So it must not keep the best copy from leading a shard that waits."""
-        around, role, name = self._around, self.role, self.shard.name
-        if self._leader not in ("", around.me) or (isinstance(role, Leader) and len(role.in_sync) > 1):
-            around.irreplaceable.discard(name)
-        elif self._clock_error_us and around.now_ms > self._leaderless_ms + around.limits.timeout_ms / 2:
+        env, role, name = self._env, self.role, self.shard.name
+        if self._leader not in ("", env.me) or (isinstance(role, Leader) and len(role.in_sync) > 1):
+            env.irreplaceable.discard(name)
+        elif self._clock_error_us and env.now_ms > self._leaderless_ms + env.limits.timeout_ms / 2:
             statuses = self.statuses()
             holders = best(statuses)
-            if around.me in holders and not (self._leader or any(statuses[one].can_lead for one in holders)):
-                around.irreplaceable.add(name)
+            if env.me in holders and not (self._leader or any(statuses[one].can_lead for one in holders)):
+                env.irreplaceable.add(name)
 
     def _watch_clock(self) -> None:
         """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to
         its highest reading may be missing, until they are reloaded or that time has come."""
-        copy, now_ms, error_us = self.copy, self._around.wall_ms(), self._around.clock_error_us()
-        is_news = self._noted_jumps != self._around.clock_jumps or (error_us and not self._clock_error_us)
+        copy, now_ms, error_us = self.copy, self._env.wall_ms(), self._env.clock_error_us()
+        is_news = self._noted_jumps != self._env.clock_jumps or (error_us and not self._clock_error_us)
         if bool(error_us) != bool(self._clock_error_us):
             self._clock_error_us = error_us
             (log.error if error_us else log.info)("shard %s: %s", self.shard.name, self.trouble or "the clock is right")
         self._clock_error_us, copy.clock_ms = error_us, now_ms
-        if self._around.stepped_back_from_ms:
-            copy.note_early_expiry(self._around.stepped_back_from_ms)
+        if self._env.stepped_back_from_ms:
+            copy.note_early_expiry(self._env.stepped_back_from_ms)
         if (error_us or is_news) and copy.datastore.counts_by_node_clock:
             copy.note_early_expiry(UNLIMITED)
         if 0 < copy.expired_ms < now_ms and not error_us:
-            copy.expired_ms, self._around.has_news = 0, True
+            copy.expired_ms, self._env.has_update = 0, True
         if error_us or copy.expired_ms:
             self._set_readable(False)
         if is_news:  # the node may stop before its datastore takes another record
-            self._noted_jumps = self._around.clock_jumps
-            self._chores.append(self._after_jump())
-            copy.note_jump(max(now_ms, self._around.stepped_back_from_ms))
+            self._noted_jumps = self._env.clock_jumps
+            self._tasks.append(self._after_jump())
+            copy.note_jump(max(now_ms, self._env.stepped_back_from_ms))
 
     def _after_jump(self) -> Job[None]:
         """It runs before any write or reload, because memcached gets distant deadlines by its own clock, whose
@@ -568,12 +579,12 @@ class Replica:
 
     def _meet_other_log(self) -> None:
         """A majority has started another log for this shard. Only an empty replica can join it."""
-        peers, copy = self._around.peers, self.copy
+        peers, copy = self._env.peers, self.copy
         statuses = [
-            peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._around.me
+            peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._env.me
         ]
         is_led = any(
-            one and one.term > 0 and 0 not in (one.log_id, copy.ballot.log_id) and one.log_id != copy.ballot.log_id
+            one and one.role is Role.LEADER and copy.ballot.log_id and one.log_id not in (0, copy.ballot.log_id)
             for one in statuses
         )
         if is_led and self._is_open and self._job is None and copy.contents is Contents.LOST and not copy.remains:
@@ -589,7 +600,7 @@ class Replica:
         ballot, shard = self.copy.ballot, self.shard
         highest = max(status.epoch for status in statuses.values())
         if not ballot.is_member:
-            if may_join(shard, self._around.me, statuses, ballot.decision):
+            if may_join(shard, self._env.me, statuses, ballot.decision):
                 self._enter(highest, "?" if highest else "", is_member=True)
         elif highest > ballot.epoch:
             self._enter(highest, "")
@@ -604,46 +615,46 @@ class Replica:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
             parts = self.copy, self._copier, self.source
-            self._set_role(Follower(self._around, self.shard, *parts, leader, status.term))
+            self._set_role(Follower(self._env, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
-            self.role.is_admitted = status.admitted == self._around.me or not self._around.peers.is_current(leader)
+            self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
         is_trusted = not (self._clock_error_us or self.copy.may_lack_keys)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
-        is_current = self._around.me in status.in_sync and self.copy.clean >= status.commit[1]
+        is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
-        me, now_ms = self._around.me, self._around.now_ms
+        me, now_ms = self._env.me, self._env.now_ms
         if isinstance(role, InterimLeader) and role.is_done(statuses):
-            self._around.irreplaceable.discard(self.shard.name)
+            self._env.irreplaceable.discard(self.shard.name)
             return False
         is_alone = len(statuses) < self.shard.majority
-        if role.term > 0 and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
+        if role.is_elected and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
             log.warning("shard %s: this leader has lost its majority", self.shard.name)
             return False
-        if role.term < 0 and not statuses[me].unmerged:  # one isolated leader for each side of a partition
-            rivals = (one for one, status in statuses.items() if status.term < 0 or status.leader)
+        if not role.is_elected and not statuses[me].unmerged:  # one isolated leader for each side of a partition
+            rivals = (one for one, own in statuses.items() if own.role is Role.ISOLATED_LEADER or own.leader)
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
         if self._can_lead:
-            others = statuses.items() if self.copy.may_lack_keys and role.term > 0 else ()
+            others = statuses.items() if self.copy.may_lack_keys and role.is_elected else ()
             most = Handicap.LITTLE_ROOM if self.copy.expired_ms else Handicap.NONE
             fitter = [one for one, status in others if one != me and _is_fit(status, most)]
             role.is_leaving, role.awaits_successor = False, bool(fitter)
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
             return True
-        if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._around.heartbeat_ms / 2:
+        if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._env.heartbeat_ms / 2:
             return True  # no other leader could answer the requests that are still on their way
         if not role.is_leaving:  # it hands over when its followers have all that it has executed
-            role.is_leaving, self._leave_ms = True, now_ms + self._around.heartbeat_ms
+            role.is_leaving, self._leave_ms = True, now_ms + self._env.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
 
     def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
         return preference(self.shard, member, statuses[member])
 
     def _seek_leader(self, statuses: dict[str, Status]) -> None:
-        me, now_ms, limits = self._around.me, self._around.now_ms, self._around.limits
+        me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
         if self._votes is not None:
             self._count_votes(statuses[me])
             return
@@ -652,15 +663,15 @@ class Replica:
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
             self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
-            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._around.heartbeat_ms):
+            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._env.heartbeat_ms):
                 is_fencing = self._verdict(me, voters) is not Verdict.CLEAN and self.copy.ballot.decision.lost
                 highest = max(status.epoch for status in statuses.values())
                 self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1)
             return
         self._may_stand_ms = None
-        absent = [self._around.peers.all[one] for one in self.shard.members if one not in statuses]
+        absent = [self._env.peers.all[one] for one in self.shard.members if one not in statuses]
         is_alone = len(statuses) < self.shard.majority and all(peer.has_ended for peer in absent)
-        if self.role is not None or able or any(status.term or status.leader for status in statuses.values()):
+        if self.role is not None or able or any(status.role or status.leader for status in statuses.values()):
             return
         # A replica that is still starting hears nobody, so that time is not the silence of the others.
         if is_alone or now_ms > max(self._leaderless_ms, self._can_lead_ms) + limits.silence_ms:
@@ -675,63 +686,63 @@ class Replica:
                 usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
-                self._set_role(Leader(self._around, self.shard, self.copy, self.source, -self._host.nonce()))
+                self._set_role(Leader(self._env, self.shard, self.copy, self.source, -self._host.nonce()))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
-        return verdict(self.shard, member, voters, self.copy.ballot.decision, self._around.limits.seniors)
+        return verdict(self.shard, member, voters, self.copy.ballot.decision, self._env.limits.preferred)
 
     def _is_founding(self) -> bool:
         return all(map(is_new, self.statuses().values()))
 
     def _stand(self, epoch: int) -> None:
         own = self.status()
-        self._enter(epoch, self._around.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
+        self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
         self._votes, self._may_stand_ms = {}, None
-        self._campaign_ends_ms = self._around.now_ms + self._around.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
+        self._campaign_ends_ms = self._env.now_ms + self._env.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
         for member in self.shard.members:
-            if member != self._around.me:
-                self._around.send(member, self.shard.name, VoteRequest(epoch, own.position))
+            if member != self._env.me:
+                self._env.send(member, self.shard.name, VoteRequest(epoch, own.position))
 
     def _count_votes(self, own: Status) -> None:
         assert self._votes is not None
-        me, epoch = self._around.me, self.copy.ballot.epoch
+        me, epoch = self._env.me, self.copy.ballot.epoch
         if outcome := self._verdict(me, {**self._votes, me: own}):
-            has_wrong_clock = self.shard.name in self._around.irreplaceable
+            has_wrong_clock = self.shard.name in self._env.irreplaceable
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
             successor = better_holder(self.copy, self._votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 commit = max(status.commit for status in (own, *self._votes.values()))
-                if commit > max(own.position, own.reach) and not self._around.limits.is_cache:
+                if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
-                elif self.copy.dirty and not (successor or self._around.limits.is_cache):
-                    self._chores.append(self._report_lacking_values(commit[1]))
+                elif self.copy.dirty and not (successor or self._env.limits.is_cache):
+                    self._tasks.append(self._report_lacking_values(commit[1]))
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
-            parts = self._around, self.shard, self.copy, self.source, epoch
+            parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             leader.is_unclean = outcome is Verdict.UNCLEAN
             self._set_leader(me)
-        elif self._around.now_ms > self._campaign_ends_ms:
+        elif self._env.now_ms > self._campaign_ends_ms:
             self._votes = None
 
     def _report_lacking_values(self, commit: int) -> Job[None]:
-        if (yield from lacks_values(self.copy, commit, self._host.commands, self._around.wall_ms())):
+        if (yield from lacks_values(self.copy, commit, self._host.commands, self._env.wall_ms())):
             self.copy.promise(has_lost_writes=True)
 
     def _set_role(self, role: Leader | Follower | None) -> None:
         if role is not self.role:
-            if isinstance(self.role, Leader) and self.role.term > 0:
+            if isinstance(self.role, Leader) and self.role.is_elected:
                 self._set_leader("")
             if isinstance(role, Leader):
                 self._copier.stop()
-            self.role, self._around.has_news = role, True
+            self.role, self._env.has_update = role, True
 
     def _set_leader(self, leader: str) -> None:
         if leader != self._leader:
-            self._leader, self._leaderless_ms, self._around.has_news = leader, self._around.now_ms, True
+            self._leader, self._leaderless_ms, self._env.has_update = leader, self._env.now_ms, True
             self._may_stand_ms = None
 
 

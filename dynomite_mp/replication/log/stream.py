@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Request, Requests
 from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
-from dynomite_mp.replication.log.surroundings import Surroundings
+from dynomite_mp.replication.log.environment import Environment
 
 REQUESTS_AT_ONCE: Final = 1024
 INQUIRIES: Final = 10  # at least, within a timeout
@@ -51,13 +51,13 @@ class Stream:
 
     def __init__(
         self,
-        around: Surroundings,
+        env: Environment,
         shard: str,
         origin: int,
         done: Callable[[Pending, bytes | None], None],
         patience_ms: float = 0.0,
     ) -> None:
-        self._around = around
+        self._env = env
         self._shard = shard
         self._done = done
         self.origin = origin
@@ -74,16 +74,16 @@ class Stream:
         self._stuck: tuple[str, Sequence[int]] = "", ()  # see Held, with the leader that has said so
         self._resend_ms = 0.0
         self._patience_ms = 0.0
-        self._first_patience_ms = patience_ms or around.limits.silence_ms / 2
+        self._first_patience_ms = patience_ms or env.limits.silence_ms / 2
 
     def __len__(self) -> int:
         return len(self.unsent) + len(self.sent)
 
     @property
     def _inquiry_ms(self) -> float:
-        return min(self._first_patience_ms, self._around.limits.timeout_ms / INQUIRIES)
+        return min(self._first_patience_ms, self._env.limits.timeout_ms / INQUIRIES)
 
-    def aim(self, leader: str, term: int) -> None:
+    def set_leader(self, leader: str, term: int) -> None:
         if (leader, term) != (self.leader, self.term):
             self.leader, self.term, self.is_due = leader, term, True
             self._held = ()
@@ -118,7 +118,7 @@ class Stream:
             self._note_progress()
         for at in range(0, len(fresh), REQUESTS_AT_ONCE):
             requests = [pending.request() for pending in fresh[at : at + REQUESTS_AT_ONCE]]
-            self._around.send(self.leader, self._shard, Requests(self.term, self.origin, self._previous, requests))
+            self._env.send(self.leader, self._shard, Requests(self.term, self.origin, self._previous, requests))
             self._previous = requests[-1][0]
             self._through = max(self._through, self._previous)
 
@@ -132,33 +132,33 @@ class Stream:
         self._is_inquiring, self._stuck = False, (self.leader, message.stuck)
         for number, pending in self.sent.items():
             if number in message.idle_ms:
-                self._extend(pending, self._around.now_ms - message.idle_ms[number])
+                self._extend(pending, self._env.now_ms - message.idle_ms[number])
             elif number <= message.through and not self.is_due:
                 self.is_due, self._held = True, message.idle_ms
 
     def _extend(self, pending: Pending, progress_ms: float) -> None:
         """A request times out only when it has made no progress for the whole timeout."""
-        pending.deadline_ms = max(pending.deadline_ms, progress_ms + self._around.limits.timeout_ms)
+        pending.deadline_ms = max(pending.deadline_ms, progress_ms + self._env.limits.timeout_ms)
 
     def tick(self) -> None:
         """Frames are lost when a connection ends."""
-        around = self._around
-        if not self.sent or around.now_ms <= self._resend_ms:
+        env = self._env
+        if not self.sent or env.now_ms <= self._resend_ms:
             return
-        if self.leader and around.peers.is_current(self.leader):
+        if self.leader and env.peers.is_current(self.leader):
             if self._is_inquiring:  # the answer may be waiting behind large requests or replies, or for their copies
-                sent_ms = around.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
-                moved_ms = max(sent_ms, around.bulk.received_ms(self.leader, (self._shard, REPLIES)))
+                sent_ms = env.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
+                moved_ms = max(sent_ms, env.bulk.received_ms(self.leader, (self._shard, REPLIES)))
                 for pending in self.sent.values():
-                    self._extend(pending, max(moved_ms, around.busy_ms(self.leader)))
-            self._is_inquiring, self._resend_ms = True, around.now_ms + self._inquiry_ms
-            around.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
+                    self._extend(pending, max(moved_ms, env.busy_ms(self.leader)))
+            self._is_inquiring, self._resend_ms = True, env.now_ms + self._inquiry_ms
+            env.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
         else:
             self.is_due = True
             self._patience_ms *= 2
-            self._resend_ms = around.now_ms + min(self._patience_ms, around.limits.timeout_ms / 2)
+            self._resend_ms = env.now_ms + min(self._patience_ms, env.limits.timeout_ms / 2)
 
     def _note_progress(self) -> None:
         self._patience_ms, self._is_inquiring = self._first_patience_ms, False
-        is_asked = self.leader and self._around.peers.is_current(self.leader)
-        self._resend_ms = self._around.now_ms + (self._inquiry_ms if is_asked else self._patience_ms)
+        is_asked = self.leader and self._env.peers.is_current(self.leader)
+        self._resend_ms = self._env.now_ms + (self._inquiry_ms if is_asked else self._patience_ms)

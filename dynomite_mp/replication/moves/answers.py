@@ -26,7 +26,7 @@ PART_FACTOR: Final = 8  # parts are larger than between replicas, because the so
 def is_exact(replica: Replica) -> bool:
     """Whether its datastore is the result of its log, which an elected leader has made."""
     role, copy = replica.role, replica.copy
-    is_led = (isinstance(role, Leader) and role.term == copy.log.term > 0) or (
+    is_led = (isinstance(role, Leader) and role.is_elected and role.term == copy.log.term) or (
         isinstance(role, Follower) and role.is_matched
     )
     return is_led and copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
@@ -78,7 +78,7 @@ class Answers:
         elif not replica.status().is_open:
             self._send(address, Declined(pull.number, replica.trouble or "its replica is not running"))
         else:
-            replica.add_chore(self._answer(address, replica, pull, lambda: node.connection))
+            replica.add_task(self._answer(address, replica, pull, lambda: node.connection))
 
     def _answer(self, address: str, replica: Replica, pull: Pull, connection: Callable[[], int]) -> Job[None]:
         channel = pull.shard, VALUES

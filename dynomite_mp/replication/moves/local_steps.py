@@ -201,7 +201,7 @@ class LocalSteps:
         if node is not None and node.connection != self._connection and not self.is_active:
             self._connection = node.connection
             for replica in self._replicas[:1]:
-                replica.add_chore(look(replica))
+                replica.add_task(look(replica))
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
         if not outdated or self._takes_part:
             return
@@ -266,7 +266,7 @@ class LocalSteps:
         self._unchecked = {replica.shard.name for replica in self._replicas}
         yield from intake.prepare(cluster_map, homes)
         for replica in self._replicas:
-            replica.add_chore(check(replica, self._unchecked))
+            replica.add_task(check(replica, self._unchecked))
 
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
-from dynomite_mp.protocol.log.messages import RemoteStatus, Status, known
+from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import (
     Abstention,
     Accept,
@@ -478,4 +478,4 @@ def described(cluster_map: ClusterMap) -> str:
 
 def _can_fill(status: Status) -> bool:
     """A shard of another datacenter starts to fill only when this leader has named its origin."""
-    return status.term > 0 and (status.remote is None or bool(known(RemoteStatus, status.remote).origin))
+    return status.role is Role.LEADER and (status.remote is None or bool(known(RemoteStatus, status.remote).origin))

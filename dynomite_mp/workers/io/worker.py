@@ -31,7 +31,7 @@ from dynomite_mp.membership.route import RouteTable
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.protocol.dnode.questions import answer_of
-from dynomite_mp.replication.log.surroundings import HEARTBEATS
+from dynomite_mp.replication.log.environment import HEARTBEATS
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.cluster_view import ClusterViews

@@ -365,7 +365,7 @@ class Disaster:
                     self.problems.append(f"the log of {machine.member} exceeds its limit")
                 if disk.table.size_bytes > 2 * world.limits.log_bytes:  # it starts anew before the next entries
                     self.problems.append(f"the table of changed keys of {machine.member} exceeds its limit")
-            if machine.node._around.bulk.queues:
+            if machine.node._env.bulk.queues:
                 self.problems.append(f"{machine.member} still queues large messages")
         hung = Counter(poison for machine in world.machines.values() for poison in machine.poisons)
         if self.faults == ["poison"] and hung and max(hung.values()) > 1:

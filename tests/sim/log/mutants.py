@@ -31,7 +31,7 @@ def without_fencing():
     def unfenced(self, sender, message):
         if type(message) is Append and message.epoch < self.copy.ballot.epoch:
             last = message.previous + len(message.entries)
-            self._around.send(sender, self.shard.name, Ack(message.epoch, last, last, message.round, 0))
+            self._env.send(sender, self.shard.name, Ack(message.epoch, last, last, message.round, 0))
         else:
             on_message(self, sender, message)
 
@@ -77,12 +77,12 @@ def with_a_wipe():
     """A full sync deletes the old keys first, and copies the new ones a moment later."""
     begin_sync = Follower._begin_sync
 
-    def wiping(self, outline, passes):
+    def wiping(self, log_info, passes):
         cursor = None
         while cursor != 0:
             cursor, keys = yield from self._copy.datastore.scan(cursor or 0, 1000)
             yield from self._copy.save(keys)
-        yield from begin_sync(self, outline, passes)
+        yield from begin_sync(self, log_info, passes)
 
     return mock.patch.object(Follower, "_begin_sync", wiping)
 

@@ -24,8 +24,8 @@ def stored(machine, key):
 
 def delay_overwrites(machine):
     """Hold back what the machine's outbox sends, until another request follows. Return a function that ends this."""
-    around, held = machine.node._around, []
-    send_now = around.send
+    env, held = machine.node._env, []
+    send_now = env.send
 
     def send_held():
         while held:
@@ -38,10 +38,10 @@ def delay_overwrites(machine):
         return None if all(request[1] == BLIND for request in message.requests) else send_held()
 
     def end():
-        del around.send
+        del env.send
         send_held()
 
-    around.send = send_later
+    env.send = send_later
     return end
 
 

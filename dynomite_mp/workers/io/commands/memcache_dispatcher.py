@@ -225,7 +225,7 @@ class MemcacheDispatcher:
     def _delayed_flush(self, *, only_led: bool = False) -> DelayedFlush | None:
         for replica in self._service.node.replicas.values() if self._service else ():
             store = replica.copy.datastore
-            if isinstance(store, MemcacheStore) and store.delayed_flush and (not only_led or replica.status().term):
+            if isinstance(store, MemcacheStore) and store.delayed_flush and (not only_led or replica.status().role):
                 return store.delayed_flush
         return None
 
@@ -270,7 +270,7 @@ class MemcacheDispatcher:
             return None
         if number not in self._flushes:
             node, replies, flushed = self._service.node, list[bytes](), self._flushed.setdefault(number, set())
-            led = {name for name, replica in node.replicas.items() if replica.status().term}
+            led = {name for name, replica in node.replicas.items() if replica.status().role}
             shards = zip(node.shards, node.coordinators, strict=True)
             wanted = {shard.name: one for shard, one in shards if not only_led or shard.name in led}
             coordinators = {name: one for name, one in wanted.items() if name not in flushed}

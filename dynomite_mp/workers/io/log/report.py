@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from dynomite_mp.ipc.bulletin import CATCHING_UP, DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
-from dynomite_mp.protocol.log.messages import Contents, Status
+from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import place_in
@@ -21,7 +21,7 @@ def replica_rows(
     skews = node.clock_skews_us()
     for shard in sorted(node.shards, key=lambda one: me not in one.members):
         statuses = node.statuses(shard)
-        leader = max(statuses.values(), key=lambda one: (one.term > 0, abs(one.term)), default=None)
+        leader = max(statuses.values(), key=lambda one: (one.role, abs(one.term)), default=None)
         leader = leader if leader is not None and leader.term else None
         lags = {member: (entries, ms) for member, entries, ms in leader.lags} if leader else {}
         for member in sorted(shard.members):
@@ -78,11 +78,11 @@ def lag_rows(node: LogNode) -> tuple[LagRow, ...]:
 def _role(member: str, status: Status | None, leader: Status | None) -> str:
     if status is None:
         return "unreachable"
-    if status.term:
-        return "leader" if status.term > 0 else "isolated"
+    if status.role:
+        return "leader" if status.role is Role.LEADER else "isolated"
     if not status.is_open:
         return "no datastore"
-    if leader is None or leader.term < 0:
+    if leader is None or leader.role is Role.ISOLATED_LEADER:
         return "no leader"
     if status.contents >= Contents.LOST:
         return "full sync" if status.contents == Contents.LOST else "unknown data"

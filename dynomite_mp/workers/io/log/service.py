@@ -317,7 +317,7 @@ class LogService:
         for replica, own in list(owned.items()):
             if len(replica.status().in_sync) > 2:  # a leader that two others have outvoted
                 await self._step_aside(replica)
-            if replica.status().term:
+            if replica.status().role:
                 failed += owned.pop(replica)
                 log.error(LEADER_DIFFERS, replica.shard.name, len(own))
             else:

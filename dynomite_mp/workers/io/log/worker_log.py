@@ -49,7 +49,7 @@ class WorkerLog:
         self._timeout_ms = context.config.timeout
         self.is_in_sync = False
         self.is_wanted = True  # False if this node never runs the log
-        self.seniors: Sequence[str] = ()  # see Limits
+        self.preferred: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
 
     def known(self, topology: Topology) -> Topology:
@@ -76,7 +76,7 @@ class WorkerLog:
             if self._context.index:
                 leave_log_to_first_worker(path)
                 return
-            limits = limits_of(self._context.config)._replace(seniors=self.seniors, is_founder=is_founder)
+            limits = limits_of(self._context.config)._replace(preferred=self.preferred, is_founder=is_founder)
             self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
             self._service.set_timeout(self._timeout_ms)

@@ -38,7 +38,7 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
-from dynomite_mp.replication.log.surroundings import LARGE_BYTES
+from dynomite_mp.replication.log.environment import LARGE_BYTES
 
 cdef extern from "<string.h>" nogil:
     void* memmem(const void* p, size_t n, const void* wanted, size_t wanted_n)
@@ -95,7 +95,7 @@ cdef class LogPath:
         self.in_order = None if service is None else service.commands.in_order
         self.touched = {}
         self.outbox = {} if outboxes is None else outboxes.tokens
-        for asker in self.gathering.aim(coordinators):
+        for asker in self.gathering.connect(coordinators):
             asker.shard = self.shard_of((<LogAsker>asker).request.token)
         self.owners.is_logged = True
 

@@ -34,7 +34,7 @@ def test_quorum_writes_go_on_while_the_replicas_merge_their_keys(seed):
     first, second, third = filled(world)
     store(second, "SET", "k0", "other")
     store(third, "SET", "only here", "kept")
-    world.limits = Limits(seniors=[second.member, first.member])
+    world.limits = Limits(preferred=[second.member, first.member])
     world.start()
     assert ask(first, "INCR", "k1", level="DC_QUORUM") == 6
     assert leader_first(world)[0] is second and replica_of(first).status().is_founder

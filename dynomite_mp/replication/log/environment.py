@@ -15,7 +15,7 @@ LARGE_BYTES: Final = 4 << 20
 COPIED_BYTES_PER_MS: Final = 25_000  # at the least, for all copies of one turn, also on a busy machine
 
 
-class Surroundings:
+class Environment:
     """`far` has the shards of each other datacenter."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Surroundings:
         self.bulk = Bulk(me, limits, host.nonce)
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: deque[tuple[str, Message]] = deque()
-        self.has_news = True
+        self.has_update = True
         """A status has changed in a way that others act on, so a heartbeat is sent at once."""
 
     def read_clock(self) -> None:
@@ -55,7 +55,7 @@ class Surroundings:
         offset_us = self.host.wall_us() - now_us
         if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
             self.clock_jumps += 1
-            self.has_news = True
+            self.has_update = True
             self.peers.note_own_jump(offset_us - self._offset_us)
             if offset_us < self._offset_us:
                 self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)
