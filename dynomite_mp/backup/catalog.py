@@ -53,6 +53,12 @@ def _own_objects(location: Location, name: str) -> list[Stored]:
     return [one for one, path in inner if OWN_FILE.fullmatch(path)]
 
 
+def is_part_of_backup(path: Path) -> bool:
+    path = path.parent.resolve() / path.name
+    inner = (path.relative_to(folder).as_posix() for folder in path.parents if (folder / MANIFEST).exists())
+    return any(one == MANIFEST or OWN_FILE.fullmatch(one) for one in inner)
+
+
 def _is_from_future(manifest: Manifest) -> bool:
     """Whether a clock was wrong, so that its place among the other backups is unknown."""
     return manifest.started_ms > now_ms() + CLOCK_SKEW_MS

@@ -203,6 +203,8 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
         path = Path(file)
         if path.exists() and not (options["overwrite"] and path.is_file()):
             raise BackupError(f"{path} exists already", "name a new file, or give --overwrite")
+        if catalog.is_part_of_backup(path):
+            raise BackupError(f"{path} is a file of a backup", "name another file")
         if not path.parent.is_dir():
             raise BackupError(f"the directory {path.parent} does not exist")
         if origin:

@@ -20,12 +20,14 @@ for each.
 """
 
 import os
+import re
 from pathlib import Path
 from typing import Final
 
 import msgpack  # type: ignore[import-untyped]
 
 RESCAN_SHARE: Final = 16
+FILE_NAME: Final = re.compile(r"[0-9]+-[0-9]+")  # other files are not the node's to delete
 
 
 class SpillDirectory:
@@ -42,7 +44,8 @@ class SpillDirectory:
         """Make the directory and empty it; once, by the supervisor, before the first fork: positions start at 0."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         for entry in os.scandir(self.path):
-            Path(entry).unlink(missing_ok=True)
+            if FILE_NAME.fullmatch(entry.name):
+                Path(entry).unlink(missing_ok=True)
 
     def used_bytes(self) -> int:
         """Size of all spill files of the node."""

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from dynomite_mp.config.credentials import Credentials, read_credentials
 from dynomite_mp.config.reading import Config
+from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.datastore import managed
 from dynomite_mp.enums import DataStore, SecureServerOption
 from dynomite_mp.errors import TopologyError
@@ -18,13 +19,19 @@ from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
 from dynomite_mp.workers.cluster_view import read_stored
+from dynomite_mp.workers.io.log.members import check_racks
 
 
 def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credentials:
     """Check that the configuration and this machine allow a start, and return the checked credentials."""
     topology = configured_topology(config)
-    if read_stored(NodePaths.of(config).data_dir).map is None and not config.join:  # else the seeds do not count
+    data_dir = NodePaths.of(config).data_dir
+    stored = read_stored(data_dir)
+    if stored.map is None and not config.join:  # else the seeds do not count
         _check_homes(config, topology)
+    if config.has_log and (stored.pinned or not config.join):
+        finds_nodes = config.enable_gossip or config.dyn_seed_provider is not SeedProvider.SIMPLE
+        check_racks(topology, stored, data_dir, finds_nodes=finds_nodes)
     read_users(config)
     credentials = read_credentials(config)
     if config.secure_server_option is not SecureServerOption.NONE:

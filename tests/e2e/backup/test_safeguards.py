@@ -77,6 +77,7 @@ def world(tmp_path_factory):
             "production": f"{' '.join(at(node))} --password-file {folder}/password",
             "second": production.nodes[1].conf["dyn_listen"], "remote": f"{production.nodes[2].host}:{CLIENT_PORT}",
             "own": f"{node.host}:{CLIENT_PORT}", "socket": node.runtime_dir / "datastore.sock",
+            "manifest": next(folder.glob("backups/*/manifest.json")),
         }  # fmt: skip
         yield SimpleNamespace(production=production, node=node, other=other, redis=redis, folder=folder, words=words)
 
@@ -130,6 +131,7 @@ MISTAKES = [
     ("export {folder}/dump.rdb --overwrite --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
     ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
+    ("export {folder}/backups {manifest} --overwrite", "is a file of a backup"),
     ("backup create {folder}/backups --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("backup create {folder}/backups {production} --user viewer", "403"),
     ("backup create {folder}/backups --conf {folder}/damaged.yml", "damaged.yml"),

@@ -156,12 +156,29 @@ def test_a_filled_datastore_behind_one_of_two_shards_is_refused(nodes):
     wait_for(lambda: not refuses(members[0]), 30)
 
 
+def is_refused_at_start(node):
+    """Also checks that the node's log stays as it is."""
+
+    def files():
+        return {path: path.read_bytes() for path in (node.directory / "data" / "log").rglob("*") if path.is_file()}
+
+    before, conf = files(), str(node.write_conf())
+    results = node.command("conf", "check", conf), node.command("start", "--conf", conf)
+    assert before and files() == before
+    return all(one.returncode == 3 and "could undo the other racks' writes" in one.stderr for one in results)
+
+
 def test_a_replica_whose_seeds_lack_the_other_racks_serves_no_keys_until_they_stop(nodes):
     *others, alone = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
     values = fill(alone, 20)
     wait_for(lambda: all((node.directory / "data" / "cluster-map.json").exists() for node in others), 30)
     alone.conf["dyn_seeds"] = []
-    alone.restart()
+    alone.stop()
+    assert is_refused_at_start(alone)
+    for pattern in "cluster-map.json", "log/members*":  # as the message says
+        for path in (alone.directory / "data").glob(pattern):
+            path.unlink()
+    alone.start()
     wait_for(lambda: refuses(alone) and "`dyn_seeds` lacks" in alerts(alone) and not is_ready(alone), 30)
     assert "not a member" in str(alone.call("set", "new", "1"))
     backup = alone.command("backup", "create", str(alone.directory / "backups"), "--conf", str(alone.conf_path))
@@ -178,15 +195,43 @@ def has_stored_tokens(node):
     return (node.directory / "data" / "cluster-map.json").exists()
 
 
-def test_a_replica_with_a_mistyped_datacenter_or_rack_serves_no_keys(nodes):
+@pytest.mark.parametrize("has_keys", [True, False], ids=["with keys", "empty"])
+def test_a_mistyped_datacenter_undoes_no_writes_of_the_other_racks(nodes, has_keys):
+    *others, node = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
+    if has_keys:
+        fill(node, 5)
+        wait_for(lambda: has_stored_tokens(node), 30)
+    node.stop()
+    right = node.conf
+    elsewhere = [seed.replace(":dc1:", ":dc11:") for seed in right["dyn_seeds"]]
+    for mistake in {"datacenter": "dc11"}, {"dyn_seeds": elsewhere}, {"datacenter": "dc11", "enable_gossip": True}:
+        node.conf = right | mistake
+        assert is_refused_at_start(node)
+    values = fill(others[0], 20)
+    node.conf = right
+    node.start()
+    wait_for(lambda: is_ready(node) and read(node, list(values)) == values, 30)
+
+
+def test_a_start_deletes_no_files_of_other_programs(nodes):
+    node = nodes.make()
+    foreign = [node.directory / "data" / "log" / name for name in ("app.log", "nginx/access.log")]
+    foreign.append(node.runtime_dir / "spill" / "notes")
+    for path in foreign:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("kept")
+    assert node.start().call("set", "k", "v") == b"OK"
+    assert [path.read_text() for path in foreign] == ["kept"] * 3
+
+
+def test_a_replica_with_a_mistyped_rack_serves_no_keys(nodes):
     *others, node = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
     values, right = fill(node, 20), node.conf
     wait_for(lambda: all(map(has_stored_tokens, (*others, node))), 30)
-    for mistake in {"datacenter": "dc11"}, {"rack": "r33"}:
-        node.conf = right | mistake
-        node.restart()
-        wait_for(lambda: refuses(node) and "correct `datacenter` and `rack`" in alerts(node), 30)
-        assert not is_ready(node) and read(others[0], list(values)) == values
+    node.conf = right | {"rack": "r33"}
+    node.restart()
+    wait_for(lambda: refuses(node) and "correct `datacenter` and `rack`" in alerts(node), 30)
+    assert not is_ready(node) and read(others[0], list(values)) == values
     node.conf = right
     node.restart()
     wait_for(lambda: is_ready(node), 30)

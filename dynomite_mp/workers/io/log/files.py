@@ -21,6 +21,7 @@ import ctypes
 import errno
 import logging
 import os
+import re
 import shutil
 import struct
 from array import array
@@ -44,11 +45,17 @@ SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 AT_FDCWD, STATX_BTIME = -100, 0x800
+SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(\.[0-9]+)?")
 STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the birth time
 
 
 def log_directory(data_dir: Path) -> Path:
     return data_dir / "log"
+
+
+def shards_in(directory: Path) -> list[str]:
+    """The log's folder has a common name, so it may also hold other programs' files. Those are never deleted."""
+    return [path.name for path in directory.glob("*") if path.is_dir() and SHARD_NAME.fullmatch(path.name)]
 
 
 @dataclass(slots=True)

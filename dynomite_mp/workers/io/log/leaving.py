@@ -15,18 +15,28 @@ from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.workers.base import WorkerContext
+from dynomite_mp.workers.io.log import members
+from dynomite_mp.workers.io.log.files import shards_in
 from dynomite_mp.workers.links.store_stream import replies_to
 
 log = logging.getLogger("dynomite_mp.io")
 
 AGAIN_S: Final = 0.05
+NODE_FILES: Final = ("running", members.NAME, members.CHECKED)
 REPLICA_FILES: Final = ("ballot", "terms", "newest", "spare", "identity", "datastore", "changes*", "entries-*")
 
 
 async def forget_log(context: WorkerContext, directory: Path) -> None:
-    await _delete_positions(context, lambda: [shard.name for shard in directory.iterdir() if shard.is_dir()])
-    shutil.rmtree(directory)
-    log.warning("this node no longer runs the replication log; its stored positions and log files are deleted")
+    shards = await _delete_positions(context, lambda: shards_in(directory))
+    for shard in shards:
+        shutil.rmtree(directory / shard)
+    for name in NODE_FILES:
+        for path in directory / name, directory / f"{name}.new":
+            path.unlink(missing_ok=True)
+    if not (directory.is_symlink() or any(directory.iterdir())):
+        directory.rmdir()
+    if shards:
+        log.warning("this node no longer runs the replication log; its stored positions and log files are deleted")
 
 
 async def forget_former_shards(context: WorkerContext, directory: Path, node: Callable[[], LogNode]) -> None:

@@ -2,8 +2,10 @@
 
 A node that starts under gossip knows only its seeds at first. If it computed a majority from them, it could lead a
 shard alone while the other racks have a leader too. So a node that was once a member stays one.
+A mistake in its file can do the same to any node, so `check_racks` refuses such a start.
 """
 
+import contextlib
 import json
 import logging
 from pathlib import Path
@@ -13,7 +15,11 @@ from dynomite_mp.checked_files import content_of
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.replication.log.checksums import sealed, unsealed
-from dynomite_mp.workers.io.log.files import ShardFiles
+from dynomite_mp.replication.log.shards import datacenter_of
+from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.workers.cluster_view import MAP_FILE
+from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -32,6 +38,35 @@ def with_remembered(topology: Topology, directory: Path) -> Topology:
         if (host, port) not in addresses and tokens.isdisjoint((dc, rack, token) for token in own)
     ]
     return Topology.build([*nodes, *missing], topology.version) if missing else topology
+
+
+def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nodes: bool) -> None:
+    """Raise TopologyError if this node could elect a leader while its former replicas have one too.
+
+    A comparison with the running nodes comes too late. By then the node has begun a later epoch, which makes the others
+    drop their writes when it returns, or it has deleted its log. With `finds_nodes`, the seeds need not list all nodes.
+    """
+    directory, local = log_directory(data_dir), topology.local
+    if stored.map is not None or not any(directory.glob("*/ballot")):
+        return
+    if stored.pinned and would_hide_keys(stored.pinned, stored.id, topology):
+        return  # the pinned nodes overrule the file
+    places = {(node.dc, node.rack) for node in stored.pinned}
+    datacenter = datacenter_of(stored.id)
+    if not places:  # a node without keys has pinned nothing
+        with contextlib.suppress(TopologyError):  # only gossip depends on that file, and reports the damage
+            rows = _rows(directory)
+            places = {(row[0], row[1]) for row in rows}
+            datacenter = next((row[0] for row in rows if (row[2], row[3]) == (local.host, local.port)), local.dc)
+    before = sum(dc == datacenter for dc, _ in places)
+    now = before if finds_nodes and datacenter == local.dc else len(topology.local_dc.racks)
+    if before - (now // 2 + 1) > before // 2:
+        raise TopologyError(
+            f"this node has run the log with {before} racks in {datacenter}, but its configuration has {now} in"
+            f" {local.dc}, so it could undo the other racks' writes",
+            "correct `datacenter` and `dyn_seeds`; remove racks with dynomite-mp topology apply. If the other racks are"
+            f" stopped for good, delete {data_dir / MAP_FILE} and {directory / NAME}*",
+        )
 
 
 def remember(topology: Topology, directory: Path) -> None:

@@ -138,7 +138,7 @@ class LogService:
         nodes = [(place, node) for place, rack in enumerate(topology.local_dc.racks) for node in rack.nodes]
         self._racks = {member_of(node): rack for rack, node in nodes}
         self._addresses = {member_of(node): node.address for _, node in nodes}
-        if self._context.config.enable_gossip and not topology.local.generation:
+        if not topology.local.generation:
             remember(topology, self._directory)
 
     def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:

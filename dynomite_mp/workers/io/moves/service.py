@@ -25,7 +25,7 @@ from dynomite_mp.replication.moves.ports import MapStore, Stored
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
-from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
+from dynomite_mp.workers.io.log.files import ShardFiles, log_directory, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks
@@ -228,7 +228,7 @@ class MoveService:
         return ShardFiles(self._directory / shard)
 
     def shards_on_disk(self) -> Sequence[str]:
-        return [path.name for path in self._directory.glob("*") if path.is_dir()]
+        return shards_in(self._directory)
 
     def forget(self, shards: Sequence[str]) -> Exchange:
         return Exchange(b"".join(self._kind.commands.forget([one]) for one in shards), len(shards) * self._kind.records)
