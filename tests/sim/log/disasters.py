@@ -126,11 +126,13 @@ DAMAGES = {
 
 
 def _clock_ahead(run, machines):
+    """The contract gives up keys with deadlines only if the clocks of all reachable replicas were ahead."""
     for machine in machines:
         machine.clock_offset_us = 120_000_000
         machine.store.execute([b"SCAN", b"0"], machine.wall_us() // 1000)  # Redis expires keys in the background
-    run.ledger.excuse(lambda fact: fact.can_expire)
-    run.has_wrong_clocks = True
+    ahead = {one.member for one in run.world.machines.values() if one.clock_offset_us}
+    run.has_wrong_clocks |= any(2 * len(ahead & set(one.members)) >= len(one.members) for one in run.world.shards)
+    run.ledger.excuse_unheld(without=run.declared)
     run.world.run(0.11)  # no node can notice a step that is undone before it has read its clock
 
     def end():
@@ -375,7 +377,7 @@ class Disaster:
         world, ledger, is_quorum = self.world, self.ledger, self.level == "DC_QUORUM"
         self.problems += runs.differences(world)
         self.problems += ledger.wrong_values(is_exact=is_quorum and not self._has_chosen_leader)
-        ledger.excuse(lambda fact: fact.can_expire and self.has_wrong_clocks)
+        ledger.excuse(lambda fact: fact.can_expire and (self.has_wrong_clocks or world.counts["accepted expiries"]))
         owed = [fact for fact in ledger.facts if is_quorum or fact.key in KEPT]
         self.problems += [f"a write is lost: {fact!r:.100}" for fact in ledger.lost(owed)[:3]]
         gone = [fact for fact in ledger.lost(ledger.excused) if fact.key in KEPT]

@@ -20,6 +20,7 @@ from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import AT_ANY
 from dynomite_mp.protocol.redis.transactions import words_of
+from dynomite_mp.replication.log.local_copy import EXPIRED
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import ShardMap, datacenter_of, member_of, shards_of
@@ -434,7 +435,7 @@ class Machine:
         self.readable[shard.name] = is_readable
 
     def on_written(self, keys):
-        pass
+        self.world.counts["accepted expiries"] += bool(keys) and keys[-1].startswith(EXPIRED)
 
     def publish(self, messages):
         pass
