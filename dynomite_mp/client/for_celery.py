@@ -13,6 +13,7 @@ import time
 from typing import Any, Final
 
 import redis
+from celery.app.defaults import DEFAULTS
 from celery.backends.redis import RedisBackend
 from kombu.transport import redis as over_redis
 
@@ -22,10 +23,15 @@ from dynomite_mp.client.redis_client import DynoPool, DynoRedis
 log = logging.getLogger("dynomite_mp.client")
 
 RETRY_PAUSES_S: Final = (0.0, 0.1, 0.2, 0.5, 1.0, 2.0)  # together longer than a failover
+TIMEOUTS: Final = ("socket_timeout", "socket_connect_timeout")
 
 
 class NodeUnavailableError(redis.ResponseError):
     """A node cannot serve the request at the moment. A worker would exit on a plain ResponseError."""
+
+
+NODE_ERRORS: Final = (NodeUnavailableError, UnknownOutcomeReply)
+"""Celery must treat them as errors of the connection, because another node can serve the request."""
 
 
 def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
@@ -39,6 +45,13 @@ def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
                 raise
 
     return Connection
+
+
+def _pool(options: dict[str, Any], defaults: dict[str, Any]) -> DynoPool:
+    """Celery passes its own `defaults` as if the user had set them. Its timeouts would never end a wait for a node
+    that hangs, or only after minutes, so the client's settings apply in their place."""
+    given = {name: value for name, value in options.items() if name not in defaults or value != defaults[name]}
+    return DynoPool(_with_node_errors(given.pop("connection_class", redis.Connection)), **given)
 
 
 class QoS(over_redis.QoS):  # type: ignore[misc]
@@ -69,17 +82,23 @@ class Channel(over_redis.Channel):  # type: ignore[misc]
     def _get_pool(self, asynchronous: bool = False) -> DynoPool:
         options = self._connparams(asynchronous=asynchronous)
         self.keyprefix_fanout: str = self.keyprefix_fanout.format(db=options["db"])
-        return DynoPool(_with_node_errors(options.pop("connection_class")), **options)
+        return _pool(options, {name: getattr(over_redis.Channel, name) for name in TIMEOUTS})
 
 
 class Transport(over_redis.Transport):  # type: ignore[misc]
     Channel = Channel
-    connection_errors = (*over_redis.Transport.connection_errors, NodeUnavailableError, UnknownOutcomeReply)
+    connection_errors = (*over_redis.Transport.connection_errors, *NODE_ERRORS)
 
 
 class Backend(RedisBackend):  # type: ignore[misc]
+    connection_errors: tuple[type[Exception], ...]
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self.connection_errors = (*self.connection_errors, *NODE_ERRORS)
+
     def _get_client(self) -> type[DynoRedis]:
         return DynoRedis
 
     def _get_pool(self, **options: Any) -> DynoPool:
-        return DynoPool(**options)
+        return _pool(options, {name: DEFAULTS[f"redis_{name}"] for name in TIMEOUTS})

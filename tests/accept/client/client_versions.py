@@ -2,12 +2,14 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.nodes import CLIENT_PORT
 from tests.kit.one_node import Findings
 
@@ -17,9 +19,12 @@ SHORT = "5.2.0"
 ROOT = Path(__file__).parents[3]
 VERSIONS = ("5.2.0", "6.4.0", "7.4.1", "8.0.0")  # the tests' own environment has the newest
 APPLICATION = """
+import os
+import signal
 import sys
 from celery import Celery
 from celery.contrib.testing.worker import start_worker
+from dynomite_mp.client.errors import UnknownOutcomeReply
 
 url = sys.argv[1]
 app = Celery(broker=url, backend=f"dynomite_mp.client.for_celery:Backend+{url}")
@@ -30,7 +35,15 @@ def double(number):
     return 2 * number
 
 with start_worker(app, perform_ping_check=False):
-    print(sum(result.get(timeout=60) for result in [double.delay(number) for number in range(100)]))
+    print(sum(result.get(timeout=60) for result in [double.delay(number) for number in range(100)]), flush=True)
+
+assert UnknownOutcomeReply in app.backend.connection_errors
+for pid in sys.argv[2:]:
+    os.kill(int(pid), signal.SIGSTOP)
+signal.alarm(100)  # Celery's own timeouts are longer
+double.apply_async((1,), ignore_result=True)
+app.backend.store_result("last", "stored", "SUCCESS")
+print(app.backend.get_result("last"))
 """
 
 
@@ -46,10 +59,16 @@ def main(argv):
         subprocess.run([sys.executable, "-m", "venv", folder], check=True)
         subprocess.run([*install, folder / "source/packaging/client", "celery[redis]==5.5"], check=True, env=plain)
         version = subprocess.check_output([python, "-c", "import redis; print(redis.__version__)"], text=True).strip()
-        with running_cluster({"dc1": {"r1": "o", "r2": "o"}}) as cluster:
+        with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as cluster:
             words = [python, "-c", APPLICATION, f"redis://{cluster.nodes[0].host}:{CLIENT_PORT}/1"]
-            done = subprocess.run(words, cwd=folder, env=plain, stdout=subprocess.PIPE, text=True, timeout=200)
-        findings.check(done.stdout.split() == ["9900"], f"Celery 5.5 with redis-py {version} runs 100 jobs")
+            seed = cluster.nodes[0].processes()
+            words += [str(process.pid) for process in seed]
+            try:
+                done = subprocess.run(words, cwd=folder, env=plain, stdout=subprocess.PIPE, text=True, timeout=200)
+            finally:
+                signal_all(seed, signal.SIGCONT)
+        findings.check(done.stdout.split()[:1] == ["9900"], f"Celery 5.5 with redis-py {version} runs 100 jobs")
+        findings.check(done.stdout.split()[1:] == ["stored"], "with its default timeouts, it leaves a seed that hangs")
 
         for version in argv or VERSIONS:
             subprocess.run([*install, "--no-deps", "--target", folder / version, f"redis=={version}"], check=True)
