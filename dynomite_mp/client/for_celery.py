@@ -8,6 +8,7 @@ A process that has once reached the cluster needs that node no more (known_hosts
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 
+import functools
 import logging
 import time
 from typing import Any, Final
@@ -34,6 +35,7 @@ NODE_ERRORS: Final = (NodeUnavailableError, UnknownOutcomeReply)
 """Celery must treat them as errors of the connection, because another node can serve the request."""
 
 
+@functools.cache  # redis-py builds a TLS context for each class, and Celery makes many pools when it reconnects
 def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
     class Connection(kind):  # type: ignore[valid-type,misc]
         def read_response(self, *args: Any, **options: Any) -> Any:
