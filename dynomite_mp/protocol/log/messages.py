@@ -186,6 +186,8 @@ class Status(NamedTuple):
     """A Decision."""
     is_member: bool = True
     """It knows the highest epoch that it can have voted in. Until then it follows nobody."""
+    can_vote: bool = True
+    """False while it cannot write its ballot. The pre-vote must not count a vote that will not come."""
 
     @property
     def role(self) -> Role:

@@ -38,8 +38,10 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
         reason = "no reachable replica is known to have every committed write"
         if len(statuses) < shard.majority:
             reason = "most replicas are unreachable"
+        elif not all(one.can_vote for one in statuses.values()):
+            reason = "a running replica cannot write to its disk, so it cannot vote; free some space or repair the disk"
         elif all(one in statuses for one in absent):
-            reason += ", and the datastore of a running replica does not answer; see that node's log"
+            reason += ", and a running replica cannot write to its datastore or disk; see that node's log"
         return Diagnosis(reason, absent, [Choice(_left_by(statuses), absent)])
     if leader is not None or decision.leader in statuses:
         return None

@@ -76,6 +76,7 @@ class LocalCopy:
         self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
         self.ballot = self._loaded = self._load_ballot()
         self._is_claimed = False
+        self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
             self._doubt("the machine has failed" if has_crashed else "its log is damaged")
         if disk.is_copy:  # the original may have voted since, and may have seen an operator's decision end
@@ -88,7 +89,7 @@ class LocalCopy:
         """Store the doubts of this start, and then mark the files as this replica's own. Raise OSError."""
         if not self._is_claimed:
             if self.ballot != self._loaded:
-                self._disk.save("ballot", self.ballot.stored(), sync=True)
+                self.store_ballot(self.ballot)
             self._disk.claim()
             self._is_claimed = True
 
@@ -121,15 +122,19 @@ class LocalCopy:
         ballot = replace(self.ballot, **changes)
         if ballot != self.ballot:
             assert ballot.epoch >= self.ballot.epoch
-            self._disk.save("ballot", ballot.stored(), sync=True)
-            self.ballot = ballot
+            self.store_ballot(ballot)
+
+    def store_ballot(self, ballot: Ballot) -> None:
+        self.can_promise = False
+        self._disk.save("ballot", ballot.stored(), sync=True)
+        self.ballot, self.can_promise = ballot, True
 
     def forget(self) -> None:
         """Starts anew, for a log that this replica has not been part of."""
         assert self.contents is Contents.LOST and not self.remains
         self.log.reset([], 0)
         self.ballot, self.commit, self.origins = Ballot(), 0, {}
-        self._disk.save("ballot", self.ballot.stored(), sync=True)
+        self.store_ballot(self.ballot)
 
     def trim(self, keep_from: int, limits: Limits) -> None:
         self.log.trim(min(keep_from, self.commit + 1), limits.recent_bytes, limits.log_bytes)

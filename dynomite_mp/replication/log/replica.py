@@ -86,7 +86,7 @@ class Replica:
         self.is_frozen = False  # see LogNode.freeze; it runs only tasks
         self._is_connected = self._is_open = self._is_readable = self._can_lead = False
         self._job: Job[None] | None = None
-        self._job_ms = self._open_ms = self._check_ms = 0.0
+        self._job_ms = self._open_ms = self._check_ms = self._ballot_ms = 0.0
         self._trouble = ""
         self._leader = ""
         self._leaderless_ms = env.now_ms
@@ -111,7 +111,7 @@ class Replica:
             self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
-            is_member=ballot.is_member,
+            is_member=ballot.is_member, can_vote=copy.can_promise,
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status
@@ -494,6 +494,10 @@ class Replica:
         return status is not None and 0 not in (status.log_id, own) and status.log_id != own
 
     def tick(self) -> None:
+        if not self.copy.can_promise and self._env.now_ms >= self._ballot_ms:
+            self._ballot_ms = self._env.now_ms + self._env.heartbeat_ms
+            with suppress(OSError):  # nobody asks for its vote until one of these writes succeeds
+                self.copy.store_ballot(self.copy.ballot)
         if self.role is not None:
             self._env.has_update |= self.is_leaving and isinstance(self.role, Leader) and self.role.is_sole
             self._guarded(self.role.tick)
@@ -658,7 +662,7 @@ class Replica:
         if self._votes is not None:
             self._count_votes(statuses[me])
             return
-        voters = {member: status for member, status in statuses.items() if not status.leader}
+        voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
         able = [member for member in voters if self._verdict(member, voters)]
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)

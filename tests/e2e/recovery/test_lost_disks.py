@@ -213,7 +213,7 @@ def test_a_running_node_whose_engine_a_power_failure_has_damaged_can_be_declared
         damage.flip_bit(damage.data_dir(victim) / "datastore/lmdb/data.mdb", at)
         victim.start(wait=False)
         start(first, second)
-        wait_for(lambda: "datastore of a running replica does not answer" in recover(first), 60, poll_s=0.5)
+        wait_for(lambda: "a running replica cannot write to its datastore" in recover(first), 60, poll_s=0.5)
         recover(first, "--lost", victim.host)
         wait_role(victim, "follower")
         assert stored(victim, "GET", "n") == b"1"

@@ -124,6 +124,29 @@ def test_a_follower_that_is_killed_between_a_flush_and_its_log_ends_like_the_oth
     restart_leader()
 
 
+@pytest.mark.parametrize("is_leader_killed", [False, True])
+def test_a_replica_serves_dc_one_while_full_disks_prevent_an_election(world, is_leader_killed):
+    leader, full, healthy = leader_first(world)
+    world.run(1)
+    (disk,), (leaders_disk,) = full.disks.values(), leader.disks.values()
+    disk.fill(0)
+    leaders_disk.fill(0)
+    end = FAULTS["kill"](world, leader) if is_leader_killed else None
+    send(healthy, (b"INCR", b"spare"), "DC_ONE", lambda *_: None)
+    world.run(3)
+    epoch = replica_of(healthy).copy.ballot.epoch
+    assert ask(healthy, "INCR", "count", level="DC_ONE") == 1
+    world.run(3)
+    assert replica_of(healthy).copy.ballot.epoch == epoch
+    assert "cannot write to its disk" in replica_of(healthy).diagnosis().reason
+    disk.fill(None)
+    world.run(3)
+    assert ask(full, "INCR", "count", **QUORUM) == 2
+    leaders_disk.fill(None)
+    if end is not None:
+        end()
+
+
 def test_replicas_with_full_disks_keep_their_keys_for_when_the_third_loses_its_datastore(world, monkeypatch):
     monkeypatch.setattr(local_copy, "DIRTY_KEYS_STORED", 0)  # as in a transaction with many keys
     leader, first, second = leader_first(world)
