@@ -224,7 +224,7 @@ class LocalCopy:
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
-            self.ballot.clock_ms,
+            self.ballot.clock_ms, self.log.term if seq > self.log.last else term,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -318,11 +318,14 @@ class LocalCopy:
             if record.seq < last:
                 yield from self._replay(record.seq)
             return
-        is_next = record.previous == last < record.seq  # the process has ended between the transaction and the log
+        term = self.log.term
+        # The process has ended between the transaction and the log.
+        is_next = record.previous == last < record.seq and record.previous_term in (None, term)
+        continues_log = record.term == term or record.term > term > 0 or self.ballot.unmerged_from > last
         is_prepared = record.seq == 1 and self.ballot.floor == (record.term, 1)  # by a move, which writes no entry
         if record.seq > last and not (is_next or is_prepared):
             self._doubt("its log ends before the stored position")
-        if is_next or (self.ballot.unmerged_from and record.seq > last):
+        if is_next or (self.ballot.unmerged_from and record.seq > last and continues_log):
             self.contents = max(self.contents, Contents.AHEAD)
             self._ahead = (record.term, record.seq) if role_of(record.term) is Role.LEADER else self._ahead
             self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)

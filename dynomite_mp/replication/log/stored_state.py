@@ -42,6 +42,8 @@ class Record(NamedTuple):
     """As in the ballot, for the same reason."""
     jump_ms: int = 0
     """The ballot's `clock_ms` when this record was written. If that is another one now, the record predates a jump."""
+    previous_term: int | None = None
+    """That of `previous`. A snapshot of another history may have the same sequence number."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 

@@ -336,3 +336,27 @@ def test_a_replica_of_another_cluster_joins_only_if_it_has_no_keys(has_keys):
     world.run(5)
     assert [stored(victim, key) for key in ("own", "strange")] == ([None, b"1"] if has_keys else [b"1", None])
     assert ("FLUSHALL" in replica_of(victim).trouble) is has_keys
+
+
+def test_a_snapshot_of_another_history_is_not_taken_for_the_next_transaction(world):
+    leader, *others = leader_first(world)
+    earlier = leader.store.snapshot(), leader.files()
+    for number in range(4):
+        ask(leader, "INCR", f"given up {number}", **QUORUM)
+    snapshot, seq = leader.store.snapshot(), replica_of(leader).copy.log.last
+    for machine in (leader, *others):
+        machine.kill()
+    world.run(0.1)
+    leader.store.keys, leader.disks = earlier
+    leader.start()
+    world.run(2)
+    while replica_of(leader).copy.log.last < seq - 1:
+        ask(leader, "INCR", "alone")
+    leader.kill()
+    world.run(0.1)
+    leader.store.keys = snapshot
+    leader.start()
+    assert world.run(1, lambda: replica_of(leader).status().is_open, every_us=0)
+    assert not replica_of(leader).copy.has_position
+    for machine in others:
+        machine.start()
