@@ -8,7 +8,6 @@ A process that has once reached the cluster needs that node no more (known_hosts
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 
-import functools
 import logging
 import time
 from typing import Any, Final
@@ -19,12 +18,13 @@ from celery.backends.redis import RedisBackend
 from kombu.transport import redis as over_redis
 
 from dynomite_mp.client.errors import DynoUnsupportedError, UnknownOutcomeReply, fate_of
-from dynomite_mp.client.redis_client import DynoPool, DynoRedis
+from dynomite_mp.client.redis_client import BorrowingPool, DynoPool, DynoRedis
 
 log = logging.getLogger("dynomite_mp.client")
 
 RETRY_PAUSES_S: Final = (0.0, 0.1, 0.2, 0.5, 1.0, 2.0)  # together longer than a failover
 TIMEOUTS: Final = ("socket_timeout", "socket_connect_timeout")
+_POOLS: Final[dict[str, DynoPool]] = {}  # of this process's channels, by their options
 
 
 class NodeUnavailableError(redis.ResponseError):
@@ -35,7 +35,6 @@ NODE_ERRORS: Final = (NodeUnavailableError, UnknownOutcomeReply)
 """Celery must treat them as errors of the connection, because another node can serve the request."""
 
 
-@functools.cache  # redis-py builds a TLS context for each class, and Celery makes many pools when it reconnects
 def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
     class Connection(kind):  # type: ignore[valid-type,misc]
         def read_response(self, *args: Any, **options: Any) -> Any:
@@ -82,9 +81,15 @@ class Channel(over_redis.Channel):  # type: ignore[misc]
         return DynoRedis
 
     def _get_pool(self, asynchronous: bool = False) -> DynoPool:
-        options = self._connparams(asynchronous=asynchronous)
+        """Share one view of the cluster. A worker that reconnects opens many channels, and each would otherwise ask the
+        failed node again and load the system's certificates."""
+        options = self._connparams(asynchronous=False)
         self.keyprefix_fanout: str = self.keyprefix_fanout.format(db=options["db"])
-        return _pool(options, {name: getattr(over_redis.Channel, name) for name in TIMEOUTS})
+        if (owner := _POOLS.get(key := repr(options))) is None:
+            defaults = {name: getattr(over_redis.Channel, name) for name in (*TIMEOUTS, "max_connections")}
+            owner = _POOLS.setdefault(key, _pool(options, defaults))
+        kind = self._connparams(asynchronous=asynchronous).get("connection_class", redis.Connection)
+        return BorrowingPool(owner, _with_node_errors(kind))
 
 
 class Transport(over_redis.Transport):  # type: ignore[misc]

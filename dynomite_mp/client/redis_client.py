@@ -132,12 +132,17 @@ class DynoPool(redis.ConnectionPool):
 
         self.cluster = Cluster(config, connect, Threads)
         self._roaming = Roaming(self.cluster, database)
-        kind = _roaming(connection_class, self._roaming, config.consistency)
-        super().__init__(kind, config.max_connections, retry=config.retry, **options | reconnect_options())
+        self._options = options
+        self._lend(connection_class)
         self.plans = RedisPlans(self.get_encoder(), database, config.connect_to_datastore)
         self.gateway = Gateway(self.cluster, self.plans)
-        self.leases: dict[Any, Lease] = {}
         weakref.finalize(self, self.cluster.stop)
+
+    def _lend(self, connection_class: type[Connection]) -> None:
+        config = self.config
+        kind = _roaming(connection_class, self._roaming, config.consistency)
+        super().__init__(kind, config.max_connections, retry=config.retry, **self._options | reconnect_options())
+        self.leases: dict[Any, Lease] = {}
 
     @classmethod
     def from_url(cls, url: str, **options: Any) -> Self:
@@ -154,6 +159,18 @@ class DynoPool(redis.ConnectionPool):
     def disconnect(self, inuse_connections: bool = True) -> None:
         finish(self.cluster.close())
         super().disconnect(inuse_connections)
+
+
+class BorrowingPool(DynoPool):
+    """Uses the hosts of another pool, with what is known of them. It closes only the connections that it lends."""
+
+    def __init__(self, owner: DynoPool, connection_class: type[Connection]) -> None:
+        self.config, self.cluster, self.plans, self.gateway = owner.config, owner.cluster, owner.plans, owner.gateway
+        self._roaming, self._options = owner._roaming, owner._options
+        self._lend(connection_class)
+
+    def disconnect(self, inuse_connections: bool = True) -> None:
+        redis.ConnectionPool.disconnect(self, inuse_connections)
 
 
 class DynoPubSub(PubSub):

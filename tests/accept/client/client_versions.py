@@ -37,6 +37,8 @@ def double(number):
 with start_worker(app, perform_ping_check=False):
     print(sum(result.get(timeout=60) for result in [double.delay(number) for number in range(100)]), flush=True)
 
+with app.connection() as one, app.connection() as other:
+    assert one.channel().pool.cluster is other.channel().pool.cluster
 assert UnknownOutcomeReply in app.backend.connection_errors
 for pid in sys.argv[2:]:
     os.kill(int(pid), signal.SIGSTOP)
