@@ -160,6 +160,8 @@ class Importer:
                 if self._loader.first_key() and (self._options.replaces or not checkpoint.has_begun):
                     self._check_source_rights()
                 self._loader.load(parts, checkpoint)
+                for (source, spool), part in zip(pairs, parts, strict=True):
+                    checkpoint.save(source.name, (spool.snapshot_offset, part.stream_database, []))
                 checkpoint.save("is_loaded", True)
             for spool in spools:
                 spool.snapshot.unlink(missing_ok=True)

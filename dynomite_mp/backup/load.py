@@ -84,6 +84,8 @@ class Part:
     is_repeatable: bool = True
     """Whether the next run gets the same keys in the same order."""
     before_writing: Callable[[Batch], None] = lambda _batch: None
+    stream_database: int = 0
+    """Of a snapshot: the database in which the source's writes continue."""
 
 
 @dataclass(slots=True)
@@ -110,7 +112,7 @@ def checked_file(path: Path, progress: Progress, adapt: Callable[[Batch], Batch]
         keys.update(entry.database for entry in batch)
     if reader.has_module_data:
         progress.note("data that modules keep outside keys, such as search indexes, is not copied")
-    return Part(str(path), functools.partial(file_pieces, path), keys, adapt)
+    return Part(str(path), functools.partial(file_pieces, path), keys, adapt, stream_database=reader.stream_database)
 
 
 class Loader:
@@ -201,18 +203,17 @@ class Loader:
                 self.progress.advance(count)
 
     def follow_flush(self, databases: Sequence[int], is_doomed: Callable[[int, bytes], bool]) -> None:
-        """Repeat a flush of the source. While an import was interrupted, clients may have moved to the cluster."""
-        if self.is_resumed:
-            selected, pattern = self.options.databases(databases), self.options.pattern
-            names = ((database, key) for database in selected for key in self.target.keys(database, pattern))
-            if count := sum(itertools.starmap(is_doomed, names)):
-                step = f"delete {count:,} keys of {self.target.cluster}"
-                if not self.options.replaces:
-                    raise BackupError(
-                        f"the source was flushed, and the resumed import would {step}",
-                        "if no client uses the cluster yet, run the command with --replace",
-                    )
-                self._confirm(f"{step}, because the source was flushed")
+        """Repeat a flush of the source. Clients may have moved to the cluster without anybody ending the import."""
+        selected, pattern = self.options.databases(databases), self.options.pattern
+        names = ((database, key) for database in selected for key in self.target.keys(database, pattern))
+        if count := sum(itertools.starmap(is_doomed, names)):
+            step = f"delete {count:,} keys of {self.target.cluster}"
+            if not self.options.replaces:
+                raise BackupError(
+                    f"the source was flushed, and the import would {step}",
+                    "if no client uses the cluster yet, run the command with --replace",
+                )
+            self._confirm(f"{step}, because the source was flushed")
         self.clear(databases, is_doomed)
 
     def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:

@@ -47,6 +47,9 @@ class RdbReader:
     def libraries(self) -> list[bytes]:
         """The code of the function libraries. They precede all keys."""
     @property
+    def stream_database(self) -> int:
+        """The database in which the replication stream continues. A replica sends no SELECT after its snapshot."""
+    @property
     def has_module_data(self) -> bool:
         """Whether a module stored data outside keys. The reader skips it."""
     def feed(self, piece: bytes) -> list[RdbEntry]:

@@ -328,6 +328,7 @@ cdef class RdbReader:
     cdef readonly bint is_over
     cdef readonly bint has_module_data
     cdef readonly list libraries
+    cdef readonly object stream_database
     cdef const char* forms[256]     # point into _FORMS_BY_MAGIC
     cdef Buf data
     cdef uint16_t version
@@ -350,6 +351,7 @@ cdef class RdbReader:
     def __cinit__(self):
         self.header = self.metadata = b""
         self.libraries = []
+        self.stream_database = 0
 
     def __dealloc__(self):
         buf_free(&self.data)
@@ -485,6 +487,9 @@ cdef class RdbReader:
             if not flags.isdigit() or len(flags) > 10 or int(flags) >> 32:
                 raise StoreError(f"the memcached flags at byte {self.offset} are damaged")
             self.flags = int(flags)
+        elif p[0] == AUX_FIELD and self.string_from(1) == b"repl-stream-db":
+            number = self.string_from(self.value_at)
+            self.stream_database = int(number) if number.isdigit() and len(number) <= 10 else 0
         elif p[0] == KEY_METADATA:
             self.metadata = p[:self.at]
         elif p[0] == MODULE_DATA:

@@ -153,7 +153,7 @@ def test_commands_that_a_cluster_cannot_run_as_they_are(source, empty, while_fol
         wait_for(lambda: not link.call("EXISTS", "t"), 10, "the expiry")
 
     while_following(write)
-    succeeds("import", url_of(store), "--until-idle", 0, "--verify", *at(empty))
+    succeeds("import", url_of(store), "--until-idle", 0, "--verify", "--replace", *at(empty))
     assert empty.call("GET", "late") == b"6" and empty.call("FCALL", "answer", 0) == 42
     assert_equal(link, empty)
 
@@ -220,6 +220,37 @@ def test_lost_history_deletes_keys_only_with_replace(source, empty, while_follow
     assert "begin again with --replace" in fails("import", url_of(store), *at(empty))
     assert empty.call("GET", "text") == b"value"
     succeeds("import", url_of(store), "--until-idle", 0, "--replace", *at(empty))
+    assert_equal(link, empty)
+
+
+def test_a_forgotten_import_does_not_follow_a_flush(source, empty, while_following):
+    store, link = source
+    while_following(lambda: (empty.call("SET", "own", 1), link.call("FLUSHALL")))
+    assert "the source was flushed" in fails("import", url_of(store), "--until-idle", 0, *at(empty))
+    assert empty.call("MGET", "own", "text") == [b"1", b"value"]
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_writes_of_a_replica_reach_their_database(source, empty, while_following, is_interrupted):
+    """A replica passes on its primary's stream, which has no SELECT after the snapshot."""
+    store, link = source
+
+    def write():
+        link.call("SET", "text", "only in 2")
+        wait_for(lambda: follower.call("GET", "text") == b"only in 2", 30, "the write")
+        if is_interrupted:
+            raise OSError(5, "Input/output error")
+
+    with kit.server() as replica, kit.connect(replica) as follower:
+        kit.run(follower, [("REPLICAOF", store.host, store.port), ("SELECT", 2)])
+        wait_for(lambda: b"master_link_status:up" in follower.call("INFO", "replication"), 30, "the replica")
+        kit.run(link, [("SELECT", 2), ("SET", "before", 1)])
+        wait_for(lambda: follower.call("GET", "before") == b"1", 30, "the first write")
+        while_following(write)
+        arguments = "import", url_of(replica), "--until-idle", 0, *at(empty)
+        if is_interrupted:
+            fails(*arguments)
+        succeeds(*arguments)
     assert_equal(link, empty)
 
 
@@ -353,7 +384,7 @@ def test_a_redis_cluster_is_imported(empty, while_following):
                     link.call("FLUSHALL")  # of one primary
 
             while_following(stop_writing)
-            result = succeeds("import", url_of(stores[0]), "--until-idle", 0, "--verify", *at(empty))
+            result = succeeds("import", url_of(stores[0]), "--until-idle", 0, "--verify", "--replace", *at(empty))
         expected = {}
         for store in stores:
             with kit.connect(store) as link:
