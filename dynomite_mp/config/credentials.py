@@ -8,11 +8,11 @@ built, because loading a certificate into a context that is in use can leave it 
 """
 
 import contextlib
+import ipaddress
 import os
 import ssl
 import time
 from dataclasses import dataclass, field, replace
-from fnmatch import fnmatch
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -131,8 +131,10 @@ def read_credentials(config: Config) -> Credentials:
 
 
 def check_renewal(old: Credentials, new: Credentials) -> None:
-    """Raise ConfigError if those who trusted a certificate would refuse its successor."""
+    """Raise ConfigError if those who trusted a certificate would refuse its successor, or if no new CA is valid."""
     for before, after in (old.server, new.server), (old.datastore, new.datastore), (old.peers, new.peers):
+        if after and after.expiries and after.ca not in (b"", before and before.ca):
+            _check_authorities(after)
         if before and after and before.is_vouched_for and after.chain and after.ca and not after.is_vouched_for:
             if after is not new.peers and not _handshake_error(after, b"", is_server=True):
                 continue
@@ -143,6 +145,14 @@ def check_renewal(old: Credentials, new: Credentials) -> None:
     for before, after in (old.server, new.server), (old.datastore, new.datastore):
         if before and after and before.chain and after.chain not in (b"", before.chain) and not after.is_vouched_for:
             _check_without_ca_file(before, after)
+
+
+def _check_authorities(files: TlsFiles) -> None:
+    from cryptography import x509
+
+    dates = ((one.not_valid_before_utc, one.not_valid_after_utc) for one in x509.load_pem_x509_certificates(files.ca))
+    if not any(first.timestamp() <= time.time() <= last.timestamp() for first, last in dates):
+        raise ConfigError(f"{files.expiries[-1].setting}: no CA in it is valid now", "put a current CA into the file")
 
 
 def _check_without_ca_file(before: TlsFiles, after: TlsFiles) -> None:
@@ -170,24 +180,42 @@ def check_names(old: Credentials, new: Credentials, config: Config) -> None:
         return
     shared = {(config.peer_tls_name or "").lower()}
     before, after = _names_in(old.server.chain) - shared, _names_in(new.server.chain)
-    lost = {name for name in before if not any(fnmatch(name, one) or fnmatch(one, name) for one in after)}
+    lost = {name for name in before if not any(_covers(one, name) or _covers(name, one) for one in after)}
     addresses = config.tls_listen, config.stats_listen, config.client_advertise or config.advertise or config.dyn_listen
     own = {address.host.lower() for address in addresses if address}
-    was_named, is_named = ({host for host in own for one in names if fnmatch(host, one)} for names in (before, after))
+    was_named, is_named = ({host for host in own for one in names if _covers(one, host)} for names in (before, after))
     if missed := lost if lost == before else was_named - is_named:
         raise ConfigError(
             f"{new.server.expiries[0].setting}: the new certificate does not name {min(missed)}, as the old one does",
-            "issue one with that name; if no client uses the name any more, restart the node",
+            "issue one with that name, or with an address as IP: and not DNS:; if no client uses the name any more,"
+            " restart the node",
         )
 
 
+def _covers(name: str, host: str) -> bool:
+    """Match as a TLS client does: a wildcard stands for one label of a DNS name."""
+    return name == host or (name == f"*.{host.partition('.')[2]}" and not _is_address(host))
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
 def _names_in(chain: bytes) -> set[str]:
-    """Return the DNS names and addresses of the first certificate."""
+    """Return the DNS names and addresses of the first certificate. Clients ignore an address that is a DNS name."""
     from cryptography import x509
 
     extensions = (extension.value for extension in x509.load_pem_x509_certificate(chain).extensions)
     names = (name for one in extensions if isinstance(one, x509.SubjectAlternativeName) for name in one)
-    return {str(name.value).lower() for name in names if isinstance(name, x509.DNSName | x509.IPAddress)}
+    return {
+        str(name.value).lower()
+        for name in names
+        if isinstance(name, x509.IPAddress) or (isinstance(name, x509.DNSName) and not _is_address(name.value))
+    }
 
 
 def trusting(ca_file: str | Path | None) -> ssl.SSLContext:

@@ -4,6 +4,7 @@ import os
 from dataclasses import replace
 
 import pytest
+from cryptography import x509
 
 from dynomite_mp.config.credentials import read_credentials
 from dynomite_mp.config.reading import build
@@ -93,6 +94,7 @@ def test_a_renewed_chain_that_others_would_refuse_is_not_used(tmp_path, reason, 
         (["localhost", "*.example"], ["localhost", "b.example"], "own.example"),
         (["a.example", "b.example"], ["a.example"], ""),
         (["a.example"], ["*.example"], ""),
+        (["a.dc1.example"], ["*.example"], "a.dc1.example"),
     ],
 )
 def test_a_certificate_of_another_node_is_not_used(tmp_path, before, after, lost):
@@ -105,6 +107,23 @@ def test_a_certificate_of_another_node_is_not_used(tmp_path, before, after, lost
         ca.issue("node", *after)
         error = watch.read(config)
         assert f"does not name {lost}" in error if lost else not error
+    finally:
+        os.close(watch.fd)
+
+
+def test_files_that_every_client_would_fail_with_are_not_used(tmp_path, monkeypatch):
+    ca, clients = Authority(tmp_path), Authority(tmp_path, "clients")
+    files = ca.settings("node", "127.0.0.1") | {"tls_ca_file": str(clients.file), "tls_client_auth": "required"}
+    config = build({"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **files})
+    watch = CredentialWatch(read_credentials(config), lambda: None, now_ms=0)
+    try:
+        Authority(tmp_path, "clients", seconds=-60)
+        assert "no CA in it is valid now" in watch.read(config)
+        Authority(tmp_path, "clients")
+        assert not watch.read(config)
+        monkeypatch.setattr("tests.kit.certificates._alternative", x509.DNSName)
+        ca.issue("node", "127.0.0.1")
+        assert "does not name 127.0.0.1" in watch.read(config)
     finally:
         os.close(watch.fd)
 
