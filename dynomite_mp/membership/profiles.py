@@ -29,6 +29,10 @@ class Profile(NamedTuple):
     is_sharded: bool
     has_keys: bool
     """The node has stored keys by this placement."""
+    datastore: str = ""
+    """The id of its datastore under `servers`, if that has answered."""
+    has_used_datastore: bool = False
+    """The node has stored keys at the address that `servers` now has."""
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(self))
@@ -37,11 +41,12 @@ class Profile(NamedTuple):
 def profile_in(packed: bytes) -> Profile | None:
     """A later release may add fields."""
     try:
-        address, place, placement, is_sharded, has_keys, *_ = msgpack.unpackb(packed)
+        address, place, placement, is_sharded, has_keys, *more = msgpack.unpackb(packed)
+        datastore, has_used, *_ = more or ("", False)
         own = tuple(map(str, placement))[: len(PLACEMENT)]
     except (ValueError, TypeError):
         return None
-    found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys))
+    found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys), str(datastore), bool(has_used))
     return found if len(own) == len(PLACEMENT) else None
 
 
@@ -81,3 +86,8 @@ def outvoted_by(own: Placement, has_keys: bool, peers: Collection[Profile]) -> P
     sizes, with_keys = Counter(group for group, _ in groups), {group for group, has in groups if has}
     ranks = {group: (group in with_keys, size) for group, size in sizes.items()}
     return next((one for one in peers if difference(own, one) and ranks[one.placement] >= ranks[own]), None)
+
+
+def datastore_owner(own_ids: Collection[str], has_used: bool, peers: Collection[Profile]) -> Profile | None:
+    """Return a peer that has this node's datastore, unless only this node has stored keys in it."""
+    return next((one for one in peers if one.datastore in own_ids and one.has_used_datastore >= has_used), None)

@@ -46,6 +46,8 @@ class Stored:
     """The kind of datastore that has its keys. Earlier releases do not store it."""
     has_local_tags: bool = False
     """Its datastore may have keys with an empty hash tag that were not placed by their tokens."""
+    datastore_address: str = ""
+    """The address under `servers` at which it has stored keys. Earlier releases do not store it."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -63,7 +65,7 @@ class Stored:
                 current, fields["id"], promised, accepted, proposal, fields["abstains"],
                 union((first, last) for first, last in fields["held"]), fields["has_leftovers"],
                 fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"], fields.get("data_store", ""),
-                fields.get("has_local_tags", False),
+                fields.get("has_local_tags", False), fields.get("datastore_address", ""),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

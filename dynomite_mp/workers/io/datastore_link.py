@@ -37,6 +37,7 @@ KEEP: Final = "keep"
 DATABASES: Final = "databases"
 NO_DATABASE: Final = "no database"
 LIMITS: Final = "limits"
+IS_SHARED: Final = "another node uses it"
 
 
 class DatastoreLink:
@@ -62,7 +63,7 @@ class DatastoreLink:
         self._backoff_ms = BACKOFF_FIRST_MS
         self._backoff_max_ms = min(backoff_max_ms, BACKOFF_MAX_MS)
         self._timer: asyncio.TimerHandle | None = None
-        self._is_closed = False
+        self._is_closed = self._is_suspended = False
         self._awaited: list[str] = []
         self.group = group
         self.index = index
@@ -87,6 +88,13 @@ class DatastoreLink:
         if self._conn is not None:
             self._conn.close()
 
+    def suspend(self, is_suspended: bool) -> None:
+        """A suspended link has no connection, as if the datastore were down."""
+        self._is_suspended = is_suspended
+        if is_suspended and self._conn is not None:
+            self._refusal = IS_SHARED
+            self._conn.close()
+
     def skip_backoff(self) -> None:
         """Connect now if the link waits for its next attempt."""
         self._backoff_ms = BACKOFF_FIRST_MS
@@ -100,8 +108,9 @@ class DatastoreLink:
         except OSError as failure:
             self._retry(str(failure))
             return
-        if self._is_closed:
+        if self._is_closed or self._is_suspended:
             sock.close()
+            self._retry(IS_SHARED)
             return
         self._conn = DatastoreConn(self._path, self, self.group, self.index)
         self._conn.open(sock, SECURITY.to_datastore())

@@ -232,10 +232,12 @@ class IoWorker(Worker):
     async def start(self) -> None:
         self._loop.add_reader(self._path.fd, self._path.turn)
         self._calls.start()
+        self._moves.suspend_datastore = self._suspend_datastore
         if self.config.preconnect:
             self._connect_datastore()
             try:
                 await asyncio.wait_for(self._first_up.wait(), FIRST_DATASTORE_S)
+                await self._moves.identify_datastore()
             except TimeoutError:
                 log.warning("the datastore does not answer yet; clients get an error until it does")
         else:
@@ -474,6 +476,11 @@ class IoWorker(Worker):
                 self._links.append(link)
                 link.start()
 
+    def _suspend_datastore(self, is_suspended: bool) -> None:
+        self._log.suspend(is_suspended)
+        for link in self._links:
+            link.suspend(is_suspended)
+
     def _on_link_change(self, link: DatastoreLink) -> None:
         self._path.targets.set_on_demand(None)
         self._gauges.link_changed(link)
@@ -486,5 +493,6 @@ class IoWorker(Worker):
         if link.is_up and (self._is_serving or link.times_up > 1):
             self._mode.catch_up.doubt()
             self._dispatcher.on_new_datastore()
+            self._moves.identify_datastore()
         if any(o.is_up for o in self._links) and all(o.is_up or o.is_unsupported for o in self._links):
             self._first_up.set()

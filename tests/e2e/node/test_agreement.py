@@ -155,8 +155,55 @@ def test_nodes_that_share_a_memcached_are_named(nodes):
                 node.conf["servers"] = [f"{host}:{STORE_PORT}:1"]
                 node.start()
             wait_for_finding(members[0], "share one datastore")
+            members[1].logged("it has the same datastore as", 30)
         finally:
             store.kill()
+
+
+def test_a_node_with_another_nodes_datastore_serves_no_keys_and_says_why(nodes):
+    right, wrong = made = nodes.cluster({"dc1": {"r1": 2}})
+    kept, moved = (Cluster(made).key_of(node) for node in made)
+
+    def refuses():
+        replies = [node.call("SET", moved, "lost") for node in made]
+        return isinstance(replies[0], Exception) and "another node's datastore" in str(replies[1])
+
+    with kit.server() as first, kit.server() as second:
+        for node, store in zip(made, (first, second), strict=True):
+            node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+        Cluster(made).start()
+        assert right.call("MSET", kept, 1, moved, 2) == wrong.call("SET", moved, 2) == b"OK"
+        wait_for(lambda: all(read_stored(node.directory / "data").datastore_address for node in made), 30)
+        wrong.stop()
+        own, wrong.conf["servers"] = wrong.conf["servers"], right.conf["servers"]
+        wrong.start(wait=False)
+        wait_for_finding(right, f"it has the same datastore as {right.host}")
+        assert refuses() and right.call("GET", kept) == b"1"
+        right.stop(), right.start()  # the order of their starts does not decide
+        assert refuses() and right.call("GET", kept) == b"1"
+        wrong.stop()
+        wrong.conf["servers"] = own
+        wrong.start()
+        wait_for(lambda: right.call("MGET", kept, moved) == [b"1", b"2"], 30, "both keys")
+
+
+def test_a_replica_with_the_datastore_of_another_rack_leaves_it_alone(nodes):
+    right, other, wrong = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **LEVELS)
+    with kit.server() as shared, kit.server() as own:
+        for node, store in (right, shared), (wrong, own):
+            node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+        start(made)
+        wait_for(lambda: is_in_sync(right), 30, "the replicas")
+        assert right.call("INCR", "n") == 1
+        wait_for(lambda: all(read_stored(node.directory / "data").datastore_address for node in (right, wrong)), 30)
+        wrong.stop()
+        wrong.conf["servers"] = right.conf["servers"]
+        wrong.start(wait=False)
+        wait_for_finding(other, "it has the same datastore as")
+        wait_for(lambda: right.call("SET", "n", 0) == b"OK", 30, "a leader")
+        seen = [node.log().count("another client has changed") for node in made]
+        assert [node.call("INCR", "n") for node in (right, other) * 10] == list(range(1, 21))
+        assert [node.log().count("another client has changed") for node in made] == seen
 
 
 def test_a_file_that_is_no_pid_file_is_not_overwritten(nodes):

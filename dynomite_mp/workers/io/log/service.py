@@ -129,6 +129,11 @@ class LogService:
             changed, replied = partial(self._on_datastore, replica.shard), partial(self._on_replies, replica.shard)
             self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied, self.note_large)
 
+    def suspend(self, is_suspended: bool) -> None:
+        """See StoreLink.suspend. To be called again after `swap`, which may make new links."""
+        for link in self._links.values():
+            link.suspend(is_suspended)
+
     def _claim_files(self) -> None:
         for replica in self.node.replicas.values():
             replica.copy.claim()

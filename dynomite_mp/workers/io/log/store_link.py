@@ -47,7 +47,7 @@ class StoreLink:
         self._conn: ExchangeConn | None = None
         self._up_since_s: float | None = None
         self._unanswered: tuple[bytes, int] | None = None
-        self._is_closed = False
+        self._is_closed = self._is_suspended = False
         self._connecting: asyncio.Task[None] | None = None
         self._listings = KeyListings(store, dialect)
         self._page: asyncio.TimerHandle | None = None
@@ -83,8 +83,16 @@ class StoreLink:
         if self._conn is not None:
             self._conn.close()
 
+    def suspend(self, is_suspended: bool) -> None:
+        """A suspended link has no connection, as if the datastore were down."""
+        self._is_suspended = is_suspended
+        if is_suspended and self._conn is not None:
+            self._conn.close()
+
     def _start(self) -> None:
-        if not self._is_closed:
+        if self._is_suspended and not self._is_closed:
+            self._loop.call_later(AGAIN_S, self._start)
+        elif not self._is_closed:
             self._connecting = self._loop.create_task(self._connect())
 
     async def _connect(self) -> None:
@@ -94,8 +102,9 @@ class StoreLink:
             log.debug("the log cannot connect to the datastore: %s", failure)
             self._loop.call_later(AGAIN_S, self._start)
             return
-        if self._is_closed:
+        if self._is_closed or self._is_suspended:
             sock.close()
+            self._start()
             return
         self._conn = ExchangeConn(self._path, self)
         self._conn.open(sock, SECURITY.to_datastore())

@@ -126,6 +126,11 @@ class WorkerLog:
             verb, datacenter, rule = value.split("\n", 2)
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
 
+    def suspend(self, is_suspended: bool) -> None:
+        """Keep the log away from a datastore that is another node's."""
+        if self._service is not None:
+            self._service.suspend(is_suspended)
+
     def set_timeout(self, timeout_ms: int) -> None:
         self._timeout_ms = timeout_ms
         if self._service is not None:

@@ -22,6 +22,7 @@ USED: Final = re.compile(rb"(?m)^(?:used_memory:|STAT bytes )(\d+)")
 LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
 IDS: Final = re.compile(rb"(?m)^(?:run_id|master_replid):(\w+)")
 STATS: Final = re.compile(rb"(?m)^STAT (\S+) (\S+)")
+ON_DISK: Final = b"\ndisk_takes_writes:"
 NO_EVICTION: Final = b"maxmemory_policy:noeviction"
 
 
@@ -46,9 +47,24 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
             cursor, sample = yield from store.scan(cursor, PAGE_KEYS)
         (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
         keys, size_bytes, used, limit = (sum(map(int, one.findall(told))) for one in (KEYS, BYTES, USED, LIMIT))
-        ids = tuple(map(bytes.decode, IDS.findall(told))) or memcached_ids(dict(STATS.findall(told)), context.config)
+        ids = _ids_in(told, context)
         found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told, ids=ids)
         return found._replace(keys=max(keys, len(sample)), size_bytes=size_bytes) if sample else found
+
+    return await _run(context, path, job)
+
+
+def _ids_in(told: bytes, context: WorkerContext) -> tuple[str, ...]:
+    return tuple(map(bytes.decode, IDS.findall(told))) or memcached_ids(dict(STATS.findall(told)), context.config)
+
+
+async def identify(context: WorkerContext, path: RequestPath) -> str | None:
+    """Return an id that lasts while the datastore runs, "" if it has none, or None if it does not answer."""
+
+    def job() -> Job[str]:
+        (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
+        # The master_replid of Redis changes at a backup. But a copy of a disk engine's files has the same run_id.
+        return " ".join(_ids_in(told, context)[: None if ON_DISK in told else 1])
 
     return await _run(context, path, job)
 

@@ -1,5 +1,6 @@
 """What an io worker does about the cluster map besides the moves: it pins its nodes, checks its keys, and reports."""
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterable
@@ -17,7 +18,7 @@ from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
-from dynomite_mp.workers.io.moves.inspection import search
+from dynomite_mp.workers.io.moves.inspection import identify, search
 from dynomite_mp.workers.io.moves.orders import Orders
 from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -53,6 +54,10 @@ def hashing_of(config: Config) -> str:
     return f"hash: {config.hash}, hash_tag: {(config.hash_tag or b'').decode('latin-1')!r}"
 
 
+def datastore_address_of(config: Config) -> str:
+    return str(config.datastore.address) if config.datastore else ""
+
+
 class WorkerMoves:
     """Of every io worker. Only the first has a MapKeeper, and only if the node may run the log.
 
@@ -71,10 +76,13 @@ class WorkerMoves:
     ) -> None:
         """`obstacle` returns why keys cannot be moved now, or "". It is None if this node never runs the log."""
         self._obstacle = obstacle
+        self.suspend_datastore: Callable[[bool], None] = lambda _is_suspended: None
+        """Hears whether the datastore is another node's. The gate would stop neither the log nor other nodes."""
         self._path = path
         self._views = views
         self._context = context
-        self._placement = PlacementWatch(self._has_keys, self._follow_placement)
+        self._placement = PlacementWatch(self._has_keys, self._has_used_datastore, self._follow_placement)
+        self._identifying: asyncio.Task[None] | None = None
         self._keeper: MapKeeper | None = None
         if context.index == 0 and obstacle is not None:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
@@ -106,8 +114,22 @@ class WorkerMoves:
         stored, config = self._stored(), self._context.config
         return stored.hashing == hashing_of(config) and stored.data_store in ("", config.data_store.name)
 
+    def _has_used_datastore(self) -> bool:
+        return self._stored().datastore_address == datastore_address_of(self._context.config)
+
+    def identify_datastore(self) -> asyncio.Task[None]:
+        """To be called before this node tells its profile, and whenever the datastore may have restarted."""
+        if self._identifying is None or self._identifying.done():
+            self._identifying = asyncio.get_running_loop().create_task(self._identify())
+        return self._identifying
+
+    async def _identify(self) -> None:
+        if self._context.config.datastore is not None and (found := await identify(self._context, self._path)):
+            self._placement.note_datastore(found)
+
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
+        self.suspend_datastore(self._placement.shares_datastore)
         if self._keeper is not None:
             self._keeper.set_outvoted(is_outvoted)
         else:
@@ -241,12 +263,16 @@ class MapKeeper:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
         has_new_writes = self._context.port.slab.get(WRITES) > self._writes
-        # A start with the wrong data_store must not claim the keys, so only a write changes it.
+        # A start with the wrong data_store or `servers` must not claim the keys, so only a write changes them.
         data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
         config = self._context.config
+        address = ("" if has_new_writes else store.stored.datastore_address) or datastore_address_of(config)
         may_remain = store.stored.has_local_tags and self._local_key is None
         has_local_tags = may_remain if config.owns_empty_tags else bool(config.hash_tag)
-        stored = replace(store.stored, hashing=self._hashing, data_store=data_store, has_local_tags=has_local_tags)
+        stored = replace(
+            store.stored, hashing=self._hashing, data_store=data_store, has_local_tags=has_local_tags,
+            datastore_address=address,
+        )  # fmt: skip
         if stored.map is not None:
             store.save(stored)
         elif stored.pinned or ((has_written or has_new_writes) and self._knows_all_nodes):
