@@ -39,7 +39,7 @@ def test_links_and_files_that_are_named_exist():
         ("reference/errors.md", sorted(WIRE_ERRORS.keys() - RETIRED_ERRORS)),
         ("reference/command-line.md", ["## dynomite-mp start", "## dynomite-mp cluster up", "--daemonize"]),
         ("datacenters.md", [*RULES.values(), *(name.decode().upper() for name in MEANINGS)]),
-        ("cluster.md", [route.path.partition("{")[0] for route in ROUTES]),
+        ("operations.md", [route.path.partition("{")[0] for route in ROUTES]),
     ],
 )
 def test_a_reference_page_has_every_row_of_its_table(page, rows):
@@ -110,8 +110,9 @@ def test_the_alerts_and_the_dashboard_use_only_metrics_that_exist():
 def test_every_alert_has_a_test_and_a_section_of_the_manual():
     rules = yaml.safe_load((ROOT / "conf/monitoring/alerts.yml").read_text())["groups"][0]["rules"]
     names = [rule["alert"] for rule in rules]
-    assert re.findall(r"^## (\w+)$", (ROOT / "docs/alerts.md").read_text(), re.MULTILINE) == names
-    assert [rule["annotations"]["manual"] for rule in rules] == [f"docs/alerts.md#{name.lower()}" for name in names]
+    page = "docs/troubleshooting.md"
+    assert re.findall(r"^### (Dynomite\w+)$", (ROOT / page).read_text(), re.MULTILINE) == names
+    assert [rule["annotations"]["manual"] for rule in rules] == [f"{page}#{name.lower()}" for name in names]
     cases = (ROOT / "tests/accept/monitoring/alert_cases.yml").read_text()
     assert set(re.findall(r"alertname: (\w+)", cases)) == set(names)
 

@@ -2,7 +2,7 @@
 and returns an `Answer`.
 
 The table is the only place that names a path: dispatch (`http_server`), `/help` and the documentation derive from it.
-Paths and bodies are those of Netflix Dynomite where it has them; the status codes are real (docs/cluster.md).
+Paths and bodies are those of Netflix Dynomite where it has them; the status codes are real (docs/operations.md).
 
 A verb that changes something takes effect in one way only:
 

@@ -2,7 +2,7 @@
 
 REDIS_SOURCE names the source tree of the installed redis-server (7.0); tclsh runs its tests, each file at a new server.
 A test that fails or hangs often spoils the connections of those behind it, so its file runs again without it; those of
-docs/redis-suite.md are left out from the start.
+redis_suite.md are left out from the start.
 
 With `--cluster` every connection begins with SELECT 1, at the one of three racks of two nodes that leads that database:
 the tests set and look at things that only one datastore has.
@@ -39,7 +39,7 @@ UNITS = (
 """Those of tests/unit that have tests for a server which runs already."""
 FAILURES_MOST = 19
 RUNS_MOST = 12
-LISTED = Path(__file__).resolve().parents[3] / "docs" / "redis-suite.md"
+LISTED = Path(__file__).with_suffix(".md")
 LOG_HEADING = "## With the replication log"
 MADE_READ_ONLY = re.compile(rb"(replicaof|slaveof) (?:127\.0\.0\.1|local\w+) \d+")
 TEST_S, FILE_S = 120, 900  # a slow test has its time

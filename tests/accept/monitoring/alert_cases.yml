@@ -15,7 +15,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "Node a does not answer scrapes"
-        manual: docs/alerts.md#dynomitenodedown
+        manual: docs/troubleshooting.md#dynomitenodedown
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_peer_up{job="j",instance="a",peer="b"}', values: 1x70}
@@ -28,7 +28,7 @@ tests:
     - exp_labels: {job: j, peer: b, severity: warning}
       exp_annotations:
         summary: "Some nodes cannot reach b"
-        manual: docs/alerts.md#dynomitepeerunreachable
+        manual: docs/troubleshooting.md#dynomitepeerunreachable
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_ring_coverage_ratio{job="j",instance="a",dc="dc1",replicas="one"}', values: 1x9 0.5x60}
@@ -41,7 +41,7 @@ tests:
     - exp_labels: {job: j, dc: dc1, severity: critical}
       exp_annotations:
         summary: "Part of the token ring of dc1 has no working replica"
-        manual: docs/alerts.md#dynomitekeysnotserved
+        manual: docs/troubleshooting.md#dynomitekeysnotserved
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_ring_coverage_ratio{job="j",instance="a",dc="dc1",replicas="majority"}', values: 1x9 0.5x60}
@@ -54,7 +54,7 @@ tests:
     - exp_labels: {job: j, dc: dc1, severity: critical}
       exp_annotations:
         summary: "Part of the token ring of dc1 has no leader with a majority"
-        manual: docs/alerts.md#dynomitenoquorum
+        manual: docs/troubleshooting.md#dynomitenoquorum
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_ring_coverage_ratio{job="j",instance="a",dc="dc1",replicas="all"}', values: 1x9 0.5x60}
@@ -67,7 +67,7 @@ tests:
     - exp_labels: {job: j, dc: dc1, severity: warning}
       exp_annotations:
         summary: "Part of the token ring of dc1 is missing a replica"
-        manual: docs/alerts.md#dynomitereplicamissing
+        manual: docs/troubleshooting.md#dynomitereplicamissing
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_log_elections_total{job="j",instance="a"}', values: 1x9 1+1x60}
@@ -80,7 +80,7 @@ tests:
     - exp_labels: {job: j, severity: warning}
       exp_annotations:
         summary: "Leaders keep changing"
-        manual: docs/alerts.md#dynomiteleaderflapping
+        manual: docs/troubleshooting.md#dynomiteleaderflapping
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_log_unclean_elections_total{job="j",instance="a"}', values: 0x9 1x60}
@@ -93,11 +93,11 @@ tests:
     - exp_labels: {job: j, instance: a, severity: critical}
       exp_annotations:
         summary: "An unclean election at a may have lost writes"
-        manual: docs/alerts.md#dynomiteuncleanelection
+        manual: docs/troubleshooting.md#dynomiteuncleanelection
     - exp_labels: {job: j, instance: new, severity: critical}
       exp_annotations:
         summary: "An unclean election at new may have lost writes"
-        manual: docs/alerts.md#dynomiteuncleanelection
+        manual: docs/troubleshooting.md#dynomiteuncleanelection
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_log_incomplete_merges_total{job="j",instance="a"}', values: 0x9 1x60}
@@ -109,7 +109,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: critical}
       exp_annotations:
         summary: "A partition outlasted the log at a"
-        manual: docs/alerts.md#dynomiteincompletemerge
+        manual: docs/troubleshooting.md#dynomiteincompletemerge
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_log_outbox_writes{job="j",instance="a"}', values: 10x9 4000x60}
@@ -121,7 +121,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "Acknowledged writes wait at a"
-        manual: docs/alerts.md#dynomiteoutboxbacklog
+        manual: docs/troubleshooting.md#dynomiteoutboxbacklog
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_datacenter_lag_seconds{job="j",instance="a",dc="dc2"}', values: 0.1x9 60x60}
@@ -133,7 +133,7 @@ tests:
     - exp_labels: {job: j, instance: a, dc: dc2, severity: warning}
       exp_annotations:
         summary: "Datacenter dc2 is falling behind a"
-        manual: docs/alerts.md#dynomitedatacenterlagging
+        manual: docs/troubleshooting.md#dynomitedatacenterlagging
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_divergent_keys{job="j",instance="a"}', values: 0x9 3x60}
@@ -145,7 +145,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "The last repair at a left replicas different"
-        manual: docs/alerts.md#dynomitereplicasdiffer
+        manual: docs/troubleshooting.md#dynomitereplicasdiffer
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_process_up{job="j",instance="a",role="gossip"}', values: 1x9 0x60}
@@ -157,7 +157,7 @@ tests:
     - exp_labels: {job: j, instance: a, role: gossip, severity: warning}
       exp_annotations:
         summary: "The process gossip of a is down"
-        manual: docs/alerts.md#dynomiteprocessdown
+        manual: docs/troubleshooting.md#dynomiteprocessdown
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_process_restarts_total{job="j",instance="a",role="gossip"}', values: 0x9 1+1x60}
@@ -169,7 +169,7 @@ tests:
     - exp_labels: {job: j, instance: a, role: gossip, severity: warning}
       exp_annotations:
         summary: "The process gossip of a keeps crashing"
-        manual: docs/alerts.md#dynomiteprocesscrashing
+        manual: docs/troubleshooting.md#dynomiteprocesscrashing
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_datastore_responsive{job="j",instance="a"}', values: 1x70}
@@ -182,7 +182,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "The datastore of a is down, hung or read-only"
-        manual: docs/alerts.md#dynomitedatastoreunavailable
+        manual: docs/troubleshooting.md#dynomitedatastoreunavailable
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_datastore_used_memory_bytes{job="j",instance="a"}', values: 50x9 95x60}
@@ -202,7 +202,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "The datastore of a is near its memory limit"
-        manual: docs/alerts.md#dynomitedatastorenearlyfull
+        manual: docs/troubleshooting.md#dynomitedatastorenearlyfull
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_disk_free_bytes{job="j",instance="a"}', values: 50x9 5x60}
@@ -215,7 +215,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "The disk of a is nearly full"
-        manual: docs/alerts.md#dynomitedisknearlyfull
+        manual: docs/troubleshooting.md#dynomitedisknearlyfull
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_client_error_responses_total{job="j",instance="a"}', values: 0x9 100+100x60}
@@ -228,7 +228,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "More than 5 % of the requests at a fail"
-        manual: docs/alerts.md#dynomiteclienterrors
+        manual: docs/troubleshooting.md#dynomiteclienterrors
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_last_backup_timestamp_seconds{job="j",instance="a"}', values: 60x1700}
@@ -241,7 +241,7 @@ tests:
     - exp_labels: {job: j, severity: warning}
       exp_annotations:
         summary: "The newest backup is more than 26 hours old"
-        manual: docs/alerts.md#dynomitebackupmissing
+        manual: docs/troubleshooting.md#dynomitebackupmissing
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_tls_certificate_expiry_timestamp_seconds{job="j",instance="a",setting="tls_cert_file"}', values: 1210800x70}
@@ -253,7 +253,7 @@ tests:
     - exp_labels: {job: j, instance: a, setting: tls_cert_file, severity: warning}
       exp_annotations:
         summary: "The certificate in tls_cert_file of a expires soon"
-        manual: docs/alerts.md#dynomitecertificateexpiring
+        manual: docs/troubleshooting.md#dynomitecertificateexpiring
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_tls_reload_failures_total{job="j",instance="a"}', values: 0x9 1x60}
@@ -265,7 +265,7 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "a cannot use its new certificates or keys"
-        manual: docs/alerts.md#dynomitecertificaterefused
+        manual: docs/troubleshooting.md#dynomitecertificaterefused
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_refused_connections_total{job="j",instance="a",reason="expired"}', values: 0x9 1+1x60}
@@ -277,7 +277,7 @@ tests:
     - exp_labels: {job: j, instance: a, reason: expired, severity: warning}
       exp_annotations:
         summary: "a keeps refusing connections: expired"
-        manual: docs/alerts.md#dynomiteconnectionsrefused
+        manual: docs/troubleshooting.md#dynomiteconnectionsrefused
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_node{job="j",instance="a"}', values: 1x9 stale}
@@ -291,7 +291,7 @@ tests:
     - exp_labels: {job: j, severity: critical}
       exp_annotations:
         summary: "No node of the cluster answers scrapes"
-        manual: docs/alerts.md#dynomiteclusterabsent
+        manual: docs/troubleshooting.md#dynomiteclusterabsent
 - interval: 1m
   input_series: []
   alert_rule_test:
@@ -301,7 +301,7 @@ tests:
     - exp_labels: {severity: critical}
       exp_annotations:
         summary: "No node of the cluster answers scrapes"
-        manual: docs/alerts.md#dynomiteclusterabsent
+        manual: docs/troubleshooting.md#dynomiteclusterabsent
 - interval: 1m
   input_series:
   - {series: 'dynomite_mp_datastore_used_memory_bytes{job="j",instance="a"}', values: 70x9 85x60}
@@ -315,4 +315,4 @@ tests:
     - exp_labels: {job: j, instance: a, severity: warning}
       exp_annotations:
         summary: "The datastore of a is near its memory limit"
-        manual: docs/alerts.md#dynomitedatastorenearlyfull
+        manual: docs/troubleshooting.md#dynomitedatastorenearlyfull
