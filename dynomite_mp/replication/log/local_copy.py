@@ -75,7 +75,7 @@ class LocalCopy:
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
         self.ballot = self._loaded = self._load_ballot()
-        self._is_claimed = False
+        self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
             self._doubt("the machine has failed" if has_crashed else "its log is damaged")
@@ -167,7 +167,10 @@ class LocalCopy:
 
     @property
     def acknowledged(self) -> Position | None:
-        return max(self.ballot.floor, self.position) if self.ballot.remembers else None
+        """Until the record has been read, the replica may have acknowledged every entry of its log."""
+        is_known = self._has_read_record or self.ballot.is_partly_synced
+        position = self.position if is_known else self.log.position_at(self.log.last)
+        return max(self.ballot.floor, position) if self.ballot.remembers else None
 
     @property
     def remains(self) -> Remains:
@@ -280,7 +283,7 @@ class LocalCopy:
                     self.contents = max(self.contents, Contents.MIXED)
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
-        self.commit = min(self.commit, self.log.last)
+        self.commit, self._has_read_record = min(self.commit, self.log.last), True
         self.may_be_outdated |= bool(self.remains)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()

@@ -233,7 +233,7 @@ class Disaster:
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.declared = []
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = False
-        self._kept_counts = Counter()
+        self._kept_counts, self._stops = Counter(), Counter()
 
     def note(self, *words):
         self.events.append(" ".join(map(str, (f"{self.world.now_us / 1e6:.3f}", *words))))
@@ -242,10 +242,18 @@ class Disaster:
         if machine.node is not None:
             machine.kill()
         machine.stop_store()
+        self._stops[machine] += 1
 
     def switch_on(self, machine):
-        machine.is_store_up = True
+        """A datastore may load its files for longer than its node needs to start."""
+        machine.is_store_up = self.rng.random() < 0.7
         machine.start()
+        if not machine.is_store_up:
+            self.world.at(self.rng.choice((30_000, 700_000)), self._finish_loading, machine, self._stops[machine])
+
+    def _finish_loading(self, machine, stops):
+        if stops == self._stops[machine]:
+            machine.start_store()
 
     def damage(self, machine, change):
         change(self, machine)

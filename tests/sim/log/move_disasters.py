@@ -73,7 +73,7 @@ class MovingDisaster(Disaster):
         self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
         self.problems, self.declared = [], []
-        self._unmapped, self._restored = set(), set()
+        self._unmapped, self._restored, self._stops = set(), set(), Counter()
         self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False
@@ -83,6 +83,7 @@ class MovingDisaster(Disaster):
         if machine.mover is not None:
             machine.kill()
         machine.stop_store()
+        self._stops[machine] += 1
 
     def damage(self, machine, change):
         """The cluster map is one of the files in `data_dir`. If the latest one is lost at all members, the operator

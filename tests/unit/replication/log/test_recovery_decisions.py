@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.protocol.log.messages import Role
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
@@ -360,3 +361,20 @@ def test_a_snapshot_of_another_history_is_not_taken_for_the_next_transaction(wor
     assert not replica_of(leader).copy.has_position
     for machine in others:
         machine.start()
+
+
+def test_a_replica_whose_datastore_has_not_started_votes_by_its_log(world):
+    leader, restarted, behind = leader_first(world)
+    heal = partition(world, [behind.member])
+    assert ask(leader, "INCR", "n", **QUORUM) == 1
+    for machine in (leader, restarted):
+        machine.kill()
+    restarted.stop_store()
+    restarted.start()
+    heal()
+    world.run(3)
+    assert replica_of(behind).status().role is not Role.LEADER
+    restarted.start_store()
+    world.run(3)
+    assert ask(behind, "INCR", "n", **QUORUM) == 2
+    leader.start()
