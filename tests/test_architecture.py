@@ -9,7 +9,7 @@
     L3  replication
     L2  membership  datastore  node
     L1  protocol  ipc  config
-    L0  errors, enums, log, atomic_file, checked_files
+    L0  errors, enums, log, atomic_file, checked_files, page_cache
 
 A module imports strictly lower layers and its own package; `cimport` counts. compat/ builds on the workers' parts, and
 only the wiring imports it or tests the replication mode. Code that decides (PURE) holds no clock, socket, randomness or
@@ -34,7 +34,7 @@ PACKAGE = "dynomite_mp"
 
 # By the first folder or file below the package.
 LAYERS = {
-    "errors": 0, "enums": 0, "log": 0, "joined_parts": 0, "atomic_file": 0, "checked_files": 0,
+    "errors": 0, "enums": 0, "log": 0, "joined_parts": 0, "atomic_file": 0, "checked_files": 0, "page_cache": 0,
     "protocol": 1, "ipc": 1, "config": 1,
     "membership": 2, "datastore": 2, "node": 2,
     "replication": 3,

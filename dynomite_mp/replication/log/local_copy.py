@@ -78,7 +78,7 @@ class LocalCopy:
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
-            self._doubt("the machine has failed" if has_crashed else "its log is damaged")
+            self._doubt("the machine or its disk has failed" if has_crashed else "its log is damaged")
         if disk.is_copy:  # the original may have voted since, and may have seen an operator's decision end
             self._doubt("its files are copies")
             self._lower(is_member=False, decision=Decision())

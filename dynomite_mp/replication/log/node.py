@@ -47,7 +47,7 @@ CAN_SEND: Final = attrgetter("can_send")
 
 
 class LogNode:
-    """`has_crashed`: the machine has failed since the node last ran, so its files may lack their last writes.
+    """`has_crashed`: the machine or its disk has failed since the last run, so the files may lack their last writes.
     `far` has the shards of each other datacenter."""
 
     def __init__(

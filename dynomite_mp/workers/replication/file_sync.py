@@ -5,8 +5,8 @@
 The datastore could sync the file itself. But while its own sync runs, it delays writes to the file for up to two
 seconds and still replies. If it were killed then, it would lose acknowledged writes.
 
-Invariant: killing a process loses nothing. A machine failure loses the writes since the last sync. The file MARK holds
-the kernel's boot id while the node runs, so the next start can detect such a failure.
+Invariant: killing a process loses nothing. A failure of the machine or the disk loses the writes since the last sync.
+The file MARK holds the page cache's identity while the node runs, so the next start can detect such a failure.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp import page_cache
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.ipc.bulletin import UNSYNCED
@@ -25,7 +26,6 @@ log = logging.getLogger("dynomite_mp.replication")
 
 PAUSE_S: Final = 0.5
 MARK: Final = "synced_since_boot"
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def file_sync_of(context: WorkerContext) -> "FileSync | None":
@@ -51,14 +51,13 @@ class FileSync:
         self._mark = data_dir / MARK
 
     def begin(self) -> bool:
-        """Record the boot id. Return whether the machine has failed since the node last ran."""
-        now = BOOT_ID.read_text()
-        before = content_of(self._mark).decode(errors="replace") if self._mark.exists() else now
+        """Write the mark. Return whether the machine or the disk has failed since the node last ran."""
+        has_failed = self._mark.exists() and page_cache.has_ended(content_of(self._mark), self._mark.parent)
         try:
-            self._mark.write_text(now)
+            self._mark.write_bytes(page_cache.identity(self._mark.parent))
         except OSError as problem:  # a full disk: one repair too many runs, or none after the next failure
             log.error("%s cannot be written: %s", self._mark, problem.strerror)
-        return before != now
+        return has_failed
 
     def end(self) -> None:
         """Remove the mark at a clean shutdown, when the datastore syncs its file itself."""

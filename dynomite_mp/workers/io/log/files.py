@@ -1,6 +1,6 @@
 """The files of the replication log, in `data_dir/log`.
 
-    running                    the machine's boot id while the node runs; another one at the start means a power failure
+    running                    the page cache's identity while the node runs; another one at the start means lost writes
     members                    the nodes of the datacenter, so that a restart under gossip does not shrink a majority
     members.checked            the same with a checksum
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
@@ -32,6 +32,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp import page_cache
 from dynomite_mp.checked_files import UNREADABLE, content_of
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
@@ -43,7 +44,6 @@ SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 AT_FDCWD, STATX_BTIME = -100, 0x800
 SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(\.[0-9]+)?")
 STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the birth time
@@ -373,17 +373,18 @@ def sync_path(path: Path) -> None:
 
 
 class RunningMark:
-    """Tells a power failure, which loses the page cache, from a process that was killed or stopped."""
+    """Tells a failure of the power or the disk, which loses the page cache, from a killed or stopped process."""
 
     def __init__(self, directory: Path) -> None:
         self._files = ShardFiles(directory)
         self._directory = directory
-        self.has_crashed = (directory / "running").exists() and self._files.load("running") != BOOT_ID.read_bytes()
+        is_marked = (directory / "running").exists()
+        self.has_crashed = is_marked and page_cache.has_ended(self._files.load("running") or b"", directory)
 
     def begin(self) -> None:
         """To be called when the replicas have taken note of `has_crashed`."""
-        if self._files.load("running") != BOOT_ID.read_bytes():
-            self._files.save("running", BOOT_ID.read_bytes(), sync=True)
+        if self._files.load("running") != (identity := page_cache.identity(self._directory)):
+            self._files.save("running", identity, sync=True)
         self.has_crashed = False
 
     def end(self) -> None:

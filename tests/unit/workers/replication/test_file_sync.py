@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp import page_cache
 from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
 from dynomite_mp.ipc.bulletin import UNSYNCED
@@ -42,7 +43,7 @@ def test_a_disk_that_fails_is_named(tmp_path, monkeypatch):
 def test_only_a_failed_machine_is_noticed_at_the_next_start(tmp_path, monkeypatch):
     boot = tmp_path / "boot_id"
     boot.write_text("first\n")
-    monkeypatch.setattr(file_sync, "BOOT_ID", boot)
+    monkeypatch.setattr(page_cache, "BOOT_ID", boot)
     assert not FileSync(tmp_path, FILES).begin()
     assert not FileSync(tmp_path, FILES).begin(), "killed, on the same machine"
     boot.write_text("second\n")

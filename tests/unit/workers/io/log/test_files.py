@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from dynomite_mp import page_cache
 from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.workers.io.log import files
 from dynomite_mp.workers.io.log.files import HEAD, RunningMark, SegmentFiles, ShardFiles
@@ -238,7 +239,7 @@ def test_a_save_that_is_cut_short_fails_and_keeps_the_old_content(tmp_path):
 
 def test_only_a_reboot_without_a_stop_counts_as_a_power_failure(tmp_path, monkeypatch):
     boot_id = tmp_path / "boot_id"
-    monkeypatch.setattr(files, "BOOT_ID", boot_id)
+    monkeypatch.setattr(page_cache, "BOOT_ID", boot_id)
     boot_id.write_text("first")
     RunningMark(tmp_path / "log").begin()
     assert not RunningMark(tmp_path / "log").has_crashed
@@ -248,6 +249,29 @@ def test_only_a_reboot_without_a_stop_counts_as_a_power_failure(tmp_path, monkey
     mark.begin()
     mark.end()
     boot_id.write_text("third")
+    assert not RunningMark(tmp_path / "log").has_crashed
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs", "f2fs"])
+def test_a_disk_that_is_mounted_again_without_a_stop_counts_as_failed(tmp_path, monkeypatch, kind):
+    sysfs, number = tmp_path / "sys", tmp_path.stat().st_dev
+    monkeypatch.setattr(page_cache, "SYSFS", sysfs)
+    (sysfs / "dev/block").mkdir(parents=True)
+    (sysfs / f"dev/block/{os.major(number)}:{os.minor(number)}").symlink_to("../../devices/sdb1")
+    RunningMark(tmp_path / "log").begin()  # only the boot id, as earlier releases wrote it
+    (mount := sysfs / "fs" / kind / "sdb1").mkdir(parents=True)
+    mark = RunningMark(tmp_path / "log")
+    assert not mark.has_crashed
+    mark.begin()
+    assert not RunningMark(tmp_path / "log").has_crashed
+    mount.rename(tmp_path / "first")
+    mount.mkdir()
+    mark = RunningMark(tmp_path / "log")
+    assert mark.has_crashed
+    mark.begin()
+    mark.end()
+    mount.rename(tmp_path / "second")
+    mount.mkdir()
     assert not RunningMark(tmp_path / "log").has_crashed
 
 
