@@ -8,6 +8,7 @@ A process that has once reached the cluster needs that node no more (known_hosts
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 
+import functools
 import logging
 import time
 from typing import Any, Final
@@ -35,6 +36,7 @@ NODE_ERRORS: Final = (NodeUnavailableError, UnknownOutcomeReply)
 """Celery must treat them as errors of the connection, because another node can serve the request."""
 
 
+@functools.cache  # redis-py builds a TLS context for each class
 def _with_node_errors(kind: type[redis.Connection]) -> type[redis.Connection]:
     class Connection(kind):  # type: ignore[valid-type,misc]
         def read_response(self, *args: Any, **options: Any) -> Any:
@@ -85,11 +87,17 @@ class Channel(over_redis.Channel):  # type: ignore[misc]
         failed node again and load the system's certificates."""
         options = self._connparams(asynchronous=False)
         self.keyprefix_fanout: str = self.keyprefix_fanout.format(db=options["db"])
-        if (owner := _POOLS.get(key := repr(options))) is None:
+        # If the setting names a class, kombu puts a new instance of it into the options at each call.
+        provider = getattr(self.connection.client, "credential_provider", None)
+        if (owner := _POOLS.get(key := repr(options | {"credential_provider": provider}))) is None:
             defaults = {name: getattr(over_redis.Channel, name) for name in (*TIMEOUTS, "max_connections")}
             owner = _POOLS.setdefault(key, _pool(options, defaults))
-        kind = self._connparams(asynchronous=asynchronous).get("connection_class", redis.Connection)
-        return BorrowingPool(owner, _with_node_errors(kind))
+        return BorrowingPool(owner, self._leave_poller if asynchronous else None)
+
+    def _leave_poller(self, connection: redis.Connection) -> None:
+        """kombu does this in a connection class for each channel, and each class would get its own TLS context."""
+        if getattr(self, "_registered", True):
+            self._on_connection_disconnect(connection)
 
 
 class Transport(over_redis.Transport):  # type: ignore[misc]

@@ -1,9 +1,10 @@
 """DynoRedis for applications without an event loop. `client.asyncio.redis_client` is its twin."""
 
 import contextlib
+import os
 import socket
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Self
 
 import redis
@@ -69,6 +70,17 @@ class RedisLine:
 
 def _roaming(kind: type[Connection], roaming: Roaming, consistency: str) -> type[Connection]:
     class RoamingConnection(kind):  # type: ignore[valid-type,misc]
+        on_disconnect: Callable[[Any], None] | None = None
+
+        def disconnect(self, *args: Any, **options: Any) -> None:
+            """An event loop must unregister the socket while it is open. If a forked child has a copy, epoll would
+            otherwise keep reporting it, under a number that the next socket gets. A child shares its parent's epoll."""
+            try:
+                if self.on_disconnect and self.pid == os.getpid():
+                    self.on_disconnect(self)
+            finally:
+                super().disconnect(*args, **options)
+
         def _connect(self) -> Any:
             return finish(roaming.connect(self, self._connect_there))
 
@@ -133,14 +145,13 @@ class DynoPool(redis.ConnectionPool):
         self.cluster = Cluster(config, connect, Threads)
         self._roaming = Roaming(self.cluster, database)
         self._options = options
-        self._lend(connection_class)
+        self._lend(_roaming(connection_class, self._roaming, config.consistency))
         self.plans = RedisPlans(self.get_encoder(), database, config.connect_to_datastore)
         self.gateway = Gateway(self.cluster, self.plans)
         weakref.finalize(self, self.cluster.stop)
 
-    def _lend(self, connection_class: type[Connection]) -> None:
+    def _lend(self, kind: type[Connection]) -> None:
         config = self.config
-        kind = _roaming(connection_class, self._roaming, config.consistency)
         super().__init__(kind, config.max_connections, retry=config.retry, **self._options | reconnect_options())
         self.leases: dict[Any, Lease] = {}
 
@@ -162,12 +173,21 @@ class DynoPool(redis.ConnectionPool):
 
 
 class BorrowingPool(DynoPool):
-    """Uses the hosts of another pool, with what is known of them. It closes only the connections that it lends."""
+    """Uses the hosts of another pool, with what is known of them. It closes only the connections that it lends.
 
-    def __init__(self, owner: DynoPool, connection_class: type[Connection]) -> None:
+    Its connections must have the owner's class, because redis-py builds a TLS context for each class.
+    """
+
+    def __init__(self, owner: DynoPool, on_disconnect: Callable[[Any], None] | None = None) -> None:
         self.config, self.cluster, self.plans, self.gateway = owner.config, owner.cluster, owner.plans, owner.gateway
         self._roaming, self._options = owner._roaming, owner._options
-        self._lend(connection_class)
+        self._on_disconnect = on_disconnect
+        self._lend(owner.connection_class)
+
+    def make_connection(self) -> Any:
+        connection: Any = super().make_connection()
+        connection.on_disconnect = self._on_disconnect
+        return connection
 
     def disconnect(self, inuse_connections: bool = True) -> None:
         redis.ConnectionPool.disconnect(self, inuse_connections)

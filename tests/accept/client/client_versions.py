@@ -39,6 +39,7 @@ with start_worker(app, perform_ping_check=False):
 
 with app.connection() as one, app.connection() as other:
     assert one.channel().pool.cluster is other.channel().pool.cluster
+    assert one.channel().async_pool.connection_class is other.channel().pool.connection_class  # one TLS context
 assert UnknownOutcomeReply in app.backend.connection_errors
 for pid in sys.argv[2:]:
     os.kill(int(pid), signal.SIGSTOP)

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import select
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +13,7 @@ from redis.retry import Retry
 
 from dynomite_mp.client import DynoRedis, NoAvailableHostsError, PoolTimeoutError, UnknownOutcomeError
 from dynomite_mp.client.health import ErrorWindow
+from dynomite_mp.client.redis_client import BorrowingPool
 from dynomite_mp.client.redis_versions import MAJOR
 from dynomite_mp.errors import WIRE_ERRORS
 from tests.kit.nodes import wait_for
@@ -320,6 +322,31 @@ def test_a_subscription_on_a_connection_that_its_framework_has_taken_is_renewed(
         (first,) = wait_for(subscribed, 10)
         assert client.drain(first.address)
         wait_for(lambda: len(subscribed()) == 2, 10, "the subscription elsewhere")
+
+
+def test_borrowing_pools_share_the_class_by_which_redis_py_caches_tls_contexts(played):
+    with DynoRedis(port=played.nodes[0].port, host="127.0.0.1") as client:
+        owner = client.connection_pool
+        assert type(BorrowingPool(owner, print).make_connection()) is owner.connection_class
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_only_its_own_process_unregisters_a_socket_and_before_closing_it(played):
+    """A Celery worker that gets an event for a closed socket reads the next one with that number, and hangs."""
+    with DynoRedis(port=played.nodes[0].port, host="127.0.0.1") as client, select.epoll() as poller:
+        pool = BorrowingPool(client.connection_pool, lambda one: one._sock and poller.unregister(one._sock))
+        connection = pool.get_connection(*["_"] * (MAJOR < 6))
+        poller.register(connection._sock, select.EPOLLOUT)
+        if not (child := os.fork()):
+            try:
+                connection.disconnect()
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        assert poller.poll(0)
+        with connection._sock.dup():  # as a child that still runs has it
+            connection.disconnect()
+            assert not poller.poll(0)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
