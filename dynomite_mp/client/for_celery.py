@@ -104,6 +104,25 @@ class Transport(over_redis.Transport):  # type: ignore[misc]
     Channel = Channel
     connection_errors = (*over_redis.Transport.connection_errors, *NODE_ERRORS)
 
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        """A subscription moves to another node without an error, so the loop must go on and register its new socket.
+
+        kombu 5.5 stops polling after a disconnect, because it expects an error that restarts the consumer.
+        """
+        super().register_with_event_loop(connection, loop)
+        cycle, unregister = self.cycle, self.cycle._on_connection_disconnect
+
+        def on_disconnect(closing: Any) -> None:
+            callbacks = set(loop.on_tick)
+            unregister(closing)
+            loop.on_tick.update(callbacks)
+            for key, sock in list(cycle._chan_to_sock.items()):
+                if sock is closing._sock:
+                    del cycle._chan_to_sock[key]
+                    cycle._fd_to_chan.pop(sock.fileno(), None)
+
+        cycle._on_connection_disconnect = on_disconnect
+
 
 class Backend(RedisBackend):  # type: ignore[misc]
     connection_errors: tuple[type[Exception], ...]

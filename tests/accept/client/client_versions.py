@@ -48,6 +48,36 @@ double.apply_async((1,), ignore_result=True)
 app.backend.store_result("last", "stored", "SUCCESS")
 print(app.backend.get_result("last"))
 """
+WORKER = """
+import os
+import subprocess
+import sys
+import redis
+from celery import Celery
+
+url = os.environ["URL"]
+app = Celery(broker=url, backend=f"dynomite_mp.client.for_celery:Backend+{url}")
+app.conf.broker_transport = "dynomite_mp.client.for_celery:Transport"
+
+@app.task(name="double")
+def double(number):
+    return 2 * number
+
+if __name__ == "__main__":
+    words = ["-m", "celery", "-A", "jobs", "worker", "-c", "1", "--max-tasks-per-child", "1"]
+    worker = subprocess.Popen([sys.executable, *words], stdout=sys.stderr)
+    try:
+        for number in range(6):
+            print(double.delay(number).get(timeout=60), flush=True)
+            if number % 2:
+                redis.Redis.from_url(url).client_kill_filter(_type="pubsub")
+    finally:
+        worker.terminate()
+        try:
+            worker.wait(20)
+        finally:
+            worker.kill()
+"""
 
 
 def main(argv):
@@ -63,7 +93,11 @@ def main(argv):
         subprocess.run([*install, folder / "source/packaging/client", "celery[redis]==5.5"], check=True, env=plain)
         version = subprocess.check_output([python, "-c", "import redis; print(redis.__version__)"], text=True).strip()
         with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as cluster:
-            words = [python, "-c", APPLICATION, f"redis://{cluster.nodes[0].host}:{CLIENT_PORT}/1"]
+            url = f"redis://{cluster.nodes[0].host}:{CLIENT_PORT}/1"
+            (folder / "jobs.py").write_text(WORKER)
+            jobs = subprocess.run([python, "jobs.py"], cwd=folder, env=plain | {"URL": url}, stdout=subprocess.PIPE)
+            findings.check(not jobs.returncode, "a prefork worker goes on after its subscriptions are closed")
+            words = [python, "-c", APPLICATION, url]
             seed = cluster.nodes[0].processes()
             words += [str(process.pid) for process in seed]
             try:
