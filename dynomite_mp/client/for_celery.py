@@ -14,6 +14,7 @@ import time
 from typing import Any, Final
 
 import redis
+from celery import states
 from celery.app.defaults import DEFAULTS
 from celery.backends.redis import RedisBackend
 from kombu.transport import redis as over_redis
@@ -24,6 +25,7 @@ from dynomite_mp.client.redis_client import BorrowingPool, DynoPool, DynoRedis
 log = logging.getLogger("dynomite_mp.client")
 
 RETRY_PAUSES_S: Final = (0.0, 0.1, 0.2, 0.5, 1.0, 2.0)  # together longer than a failover
+READ_RESULTS_S: Final = 2.0
 TIMEOUTS: Final = ("socket_timeout", "socket_connect_timeout")
 _POOLS: Final[dict[str, DynoPool]] = {}  # of this process's channels, by their options
 
@@ -124,7 +126,27 @@ class Transport(over_redis.Transport):  # type: ignore[misc]
         cycle._on_connection_disconnect = on_disconnect
 
 
+class ResultConsumer(RedisBackend.ResultConsumer):  # type: ignore[misc]
+    """A caller that waits also reads its results, because the message that announces one can be lost without an error.
+
+    That happens while the subscription moves to another node, and while the worker's node cannot reach the caller's.
+    """
+
+    _read_s = 0.0
+
+    def drain_events(self, timeout: float | None = None) -> None:
+        super().drain_events(timeout)
+        if time.monotonic() < self._read_s + READ_RESULTS_S or not (keys := list(self.subscribed_to)):
+            return
+        with self.reconnect_on_error():
+            for stored in filter(None, self.backend.client.mget(keys)):
+                if (result := self.backend.decode_result(stored))["status"] in states.READY_STATES:
+                    self.on_state_change(result, None)
+        self._read_s = time.monotonic()
+
+
 class Backend(RedisBackend):  # type: ignore[misc]
+    ResultConsumer = ResultConsumer
     connection_errors: tuple[type[Exception], ...]
 
     def __init__(self, *args: Any, **options: Any) -> None:

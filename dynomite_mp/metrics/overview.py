@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any, Final
 
-from dynomite_mp.metrics.coverage import ShardHealth, coverage
+from dynomite_mp.membership.topology import Datacenter
+from dynomite_mp.metrics.coverage import ShardHealth, coverage, ring_size
 from dynomite_mp.metrics.findings import NOTE, Finding, findings_of, verdict_of
 from dynomite_mp.metrics.report import KeyLists
 from dynomite_mp.metrics.samples import BOUNDS_S
@@ -28,12 +29,19 @@ def health_document(survey: Survey) -> dict[str, Any]:
         "asked": survey.topology.local.address,
         "time_s": survey.now_s,
         "findings": [asdict(one) | {"nodes": list(map(survey.address, one.nodes))} for one in findings],
-        "datacenters": [
-            {"name": dc, "coverage": coverage(shards), "shards": [_shard(survey, shard) for shard in shards]}
-            for dc, shards in survey.shards.items()
-        ],
+        "datacenters": [_datacenter(survey, datacenter) for datacenter in survey.topology.datacenters],
         "nodes": [_node(survey, name, findings) for name in survey.nodes],
         "latency_bounds_s": BOUNDS_S,
+    }
+
+
+def _datacenter(survey: Survey, datacenter: Datacenter) -> dict[str, Any]:
+    shards = survey.shards[datacenter.name]
+    return {
+        "name": datacenter.name,
+        "ring_size": ring_size(datacenter, survey.hash_name),
+        "coverage": coverage(shards),
+        "shards": [_shard(survey, shard) for shard in shards],
     }
 
 

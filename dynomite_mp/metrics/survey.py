@@ -27,6 +27,7 @@ class Survey:
     has_log: bool
     skew_limit_ms: int
     now_s: float
+    hash_name: str = "murmur"
 
     @cached_property
     def nodes(self) -> dict[str, Node]:
@@ -39,7 +40,10 @@ class Survey:
     @cached_property
     def shards(self) -> dict[str, list[ShardHealth]]:
         """By datacenter."""
-        return {dc.name: shard_health(dc, self.reports, has_log=self.has_log) for dc in self.topology.datacenters}
+        return {
+            dc.name: shard_health(dc, self.reports, has_log=self.has_log, hash_name=self.hash_name)
+            for dc in self.topology.datacenters
+        }
 
     @property
     def own_id(self) -> str:

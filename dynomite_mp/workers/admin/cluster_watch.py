@@ -135,7 +135,7 @@ class ClusterWatch:
         responses |= zip(map(node_id, others), answers, strict=True)
         responses[node_id(topology.local)] = Response(own, "", own.wall_ms, own.wall_ms)
         skew_limit_ms = min(self._context.config.max_clock_skew_ms, SKEW_MS_MOST)
-        return Survey(topology, responses, self.has_log, skew_limit_ms, time.time())
+        return Survey(topology, responses, self.has_log, skew_limit_ms, time.time(), self._context.config.hash)
 
     async def _ask(self, node: Node, with_keys: bool) -> Response:
         asked_ms = self._wall_ms()

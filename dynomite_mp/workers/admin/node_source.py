@@ -30,8 +30,9 @@ RATES_S: Final = 0.25
 class SlabSource:
     """The metrics and documents of the node that a slab belongs to."""
 
-    def __init__(self, slab: Slab, identity: NodeIdentity, view: ClusterView) -> None:
+    def __init__(self, slab: Slab, identity: NodeIdentity, view: ClusterView, hash_name: str = "murmur") -> None:
         self.view = view
+        self._hash_name = hash_name
         self._slab = slab
         self._identity = identity
         self._window = HistogramWindow()
@@ -94,7 +95,8 @@ class SlabSource:
             given = replace(given, last_backup_s=last_backup.read(Path(data_dir)), now_s=time.time())
         if report is not None:
             topology = self.view.topology
-            shards = shard_health(topology.local_dc, {node_id(topology.local): report}, has_log=has_log)
+            reports = {node_id(topology.local): report}
+            shards = shard_health(topology.local_dc, reports, has_log=has_log, hash_name=self._hash_name)
             covered = {} if report.is_outside else coverage(shards)  # such a node sees only itself
             given = replace(given, report=report, coverage=covered, latencies=self.latencies())
         return metrics.metrics_text(given), metrics.CONTENT_TYPE

@@ -122,7 +122,7 @@ class AdminWorker(Worker):
     async def start(self) -> None:
         slab = Slab.open(self.context.slab_name)
         identity = identity_of(self.config, slab.created_at_ns / 1e9, os.environ)
-        self._source = SlabSource(slab, identity, self._views.view)
+        self._source = SlabSource(slab, identity, self._views.view, self.config.hash)
         restart = partial(self.proxies.supervisor.command, "restart_datastore", request_id=0)
         self._pulse = DatastorePulse(self.context, self._source, restart)
         self._watch = ClusterWatch(

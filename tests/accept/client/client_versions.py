@@ -41,6 +41,9 @@ with app.connection() as one, app.connection() as other:
     assert one.channel().pool.cluster is other.channel().pool.cluster
     assert one.channel().async_pool.connection_class is other.channel().pool.connection_class  # one TLS context
 assert UnknownOutcomeReply in app.backend.connection_errors
+unannounced = app.backend.encode({"task_id": "quiet", "status": "SUCCESS", "result": 7, "traceback": None})
+store = lambda: app.backend.client.set(app.backend.get_key_for_task("quiet"), unannounced)
+assert app.AsyncResult("quiet").get(timeout=60, on_interval=store) == 7
 for pid in sys.argv[2:]:
     os.kill(int(pid), signal.SIGSTOP)
 signal.alarm(100)  # Celery's own timeouts are longer

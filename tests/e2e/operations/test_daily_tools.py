@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from tests.kit.admin_port import document
-from tests.kit.cluster import LAYOUTS, many
+from tests.kit.cluster import LAYOUTS, many, running_cluster
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.nodes import CLIENT_PORT, wait_for
 
@@ -84,6 +84,11 @@ def test_the_slow_log_of_any_node_has_the_command_and_its_client(stage):
     wait_for(lambda: not scripts_at(first), 30, "the logs of all nodes to be reset")
 
 
+def test_two_shards_have_half_of_the_slots_each(stage):
+    (datacenter,) = document(stage.cluster.nodes[0], "/health/cluster")["datacenters"]
+    assert [shard["share"] for shard in datacenter["shards"]] == [0.5, 0.5]
+
+
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 def test_redis_cli_finds_the_cluster_in_order(stage):
     command = ["redis-cli", "--cluster", "check", f"{stage.cluster.nodes[-1].host}:{CLIENT_PORT}"]
@@ -128,3 +133,17 @@ def test_the_timeline_has_a_failover_and_outlives_the_restart(stage):
     printed = json.loads(witness.command("events", witness.host, "--json", "--last", "500").stdout)
     assert any(one["node"] == address and "has started" in one["text"] for one in printed)
     wait_for(lambda: sum(one["requests"] for one in document(witness, "/history")["traffic"]) >= 50, 30, poll_s=0.5)
+
+
+def test_a_threshold_of_0_in_datastore_config_logs_only_the_commands_of_clients():
+    with running_cluster(LAYOUTS["1x2"], io_workers=2, datastore_config=["slowlog-log-slower-than 0"]) as cluster:
+        node = cluster.nodes[1]
+
+        def is_logged():
+            node.call("SLOWLOG", "RESET")
+            sent = [[b"INCR", b"key%d" % number] for number in range(8)]  # new connections reach both io workers
+            for words in sent:
+                node.call(*words)
+            return [entry[3] for entry in node.call("SLOWLOG", "GET", -1) if entry[3][0] != b"SLOWLOG"] == sent[::-1]
+
+        wait_for(is_logged, 20, "the log of the node", poll_s=0.5)

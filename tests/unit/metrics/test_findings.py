@@ -144,6 +144,19 @@ def test_without_the_log_a_rack_with_a_node_down_serves_only_part_of_the_ring() 
     assert health_document(given)["datacenters"][0]["coverage"] == {"one": 0.75, "majority": 0.75, "all": 0.75}
 
 
+@pytest.mark.parametrize(
+    ("hash_name", "token", "size"),
+    [("redis_slot", 2**12, 2**14), ("crc32", 2**13, 2**15), ("redis_slot", 2**30, 2**32)],
+)
+def test_shares_refer_to_the_tokens_that_the_hash_can_give(hash_name: str, token: int, size: int) -> None:
+    topology = Topology.build([Node("dc", "r", "a", 1, (0,), is_local=True), Node("dc", "r", "b", 1, (token,))])
+    own = replace(WELL, replicas=(), unreached=(Unreached(f"dc/r/{token}", REFUSED),))
+    given = Survey(topology, {"dc/r/0": Response(own), f"dc/r/{token}": Response()}, False, 1000, NOW_S, hash_name)
+    assert findings_of(given)[0].text == "dc: 25 % of the token ring is not served (1 of 2 shards)"
+    (datacenter,) = health_document(given)["datacenters"]
+    assert (datacenter["ring_size"], datacenter["coverage"]["one"]) == (size, 0.75)
+
+
 def test_hot_keys_are_added_up_and_big_keys_are_listed_once() -> None:
     found = hotspots_document(survey({}, keys=KeyLists((HotKey("k", 0, "get", 10),), (BigKey("k", 0, "set", 9),))))
     assert [one["per_s"] for one in found["hot_keys"]] == [30]

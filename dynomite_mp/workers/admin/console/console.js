@@ -7,7 +7,6 @@ const ANSWER_MS = 12000;
 const HISTORY_EVERY_MS = 3000;
 const LIVE_S = 120;
 const EVENTS_SHOWN = 200;
-const TOKENS = 2 ** 32;
 const LEVELS = { all: "all replicas", majority: "a majority", one: "DC_ONE only", none: "not served" };
 
 const points = []; // one for each pair of surveys, oldest first
@@ -144,10 +143,11 @@ function plot(id, format, smallestTop, series) {
 // ---- datacenters, racks and token ranges
 
 function bar(label, pieces) {
+  const tokens = sum(pieces.map(({ first, last }) => last - first + 1));
   const blocks = pieces.map(({ first, last, tone, address, lines }) => {
     const title = `${lines.map((line) => line.textContent).join("\n")}\ntokens ${first} to ${last}`;
     const block = element("div", { class: tone, title, ...(address ? { "data-node": address } : {}) }, ...lines);
-    block.style.flexGrow = ((last - first + 1) / TOKENS) * 1000;
+    block.style.flexGrow = ((last - first + 1) / tokens) * 1000;
     return block;
   });
   return element("div", { class: "rack" }, element("span", {}, label), element("div", { class: "bar" }, ...blocks));
@@ -191,15 +191,17 @@ function nodeTable(name, nodes) {
 function datacenterSection(datacenter, allNodes) {
   const own = allNodes.filter((node) => node.datacenter === datacenter.name);
   const nodes = new Map(own.map((node) => [node.address, node]));
-  const ranges = datacenter.shards.flatMap((shard) => shard.ranges.map(([first, last]) => ({ first, last, shard })))
-    .filter(({ last }) => last > 0); // a node with token 0 owns that one token and the end of the ring
+  const end = datacenter.ring_size - 1;
+  const ranges = datacenter.shards
+    .flatMap((shard) => shard.ranges.map(([first, last]) => ({ first, last: Math.min(last, end), shard })))
+    .filter(({ first, last }) => first <= end && last > 0); // a node with token 0 owns that one token and the end of the ring
   ranges.sort((one, other) => one.first - other.first);
   const levels = ranges.map(({ first, last, shard }) => {
     const counts = ` (${shard.current} of ${shard.replicas.length} current)`;
     return { first, last, tone: shard.level, lines: [element("span", {}, element("b", {}, LEVELS[shard.level]), counts)] };
   });
   const racks = [...new Set(own.map((node) => node.rack))].sort();
-  const axis = element("small", { class: "axis" }, element("span", {}, "token 0"), element("span", {}, TOKENS - 1));
+  const axis = element("small", { class: "axis" }, element("span", {}, "token 0"), element("span", {}, end));
   return element("section", {},
     element("h2", {}, `Datacenter ${datacenter.name}`),
     bar("ranges", levels),

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from dynomite_mp.config.datastore_lines import value_of
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis import slow_entries
 from dynomite_mp.protocol.redis.commands import Command
@@ -60,6 +61,10 @@ class SlowLog:
             "slowlog|len": lambda session, words: Later(self._count(session, words)),
             "slowlog|reset": lambda session, words: Later(self._reset(session, words)),
         }
+        lines = {name: value_of(context.config.datastore_config, name.decode()) for name in (THRESHOLD, LENGTH)}
+        if lines[THRESHOLD] == "0":  # `follow` works only once the dispatcher is complete
+            settings = {name: value.encode() for name, value in lines.items() if value.isdecimal()}
+            context.loop.call_soon(self.configured, settings)
 
     def tick(self) -> None:
         self._datacenter.tick()
