@@ -120,7 +120,7 @@ class Store:
         return replies
 
     def contents(self) -> object:
-        held = contents(SimpleNamespace(store=self.store))  # type: ignore[arg-type]
+        held = contents(SimpleNamespace(store=self.store, conf={}))  # type: ignore[arg-type]
         with self.store() as store:
             pending = {
                 (key, group): [entry[:2] + entry[3:] for entry in store.call("XPENDING", key, group, "-", "+", 99)]

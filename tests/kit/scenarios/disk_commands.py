@@ -66,7 +66,7 @@ def differing(store: DiskStore, bare: BareStore) -> list[str]:
     found = []
     for database in DATABASES:
         sides = (store.connect, lambda: Resp(bare.host, bare.port))
-        ours, theirs = (contents(SimpleNamespace(store=side), database=database) for side in sides)
+        ours, theirs = (contents(SimpleNamespace(store=side, conf={}), database=database) for side in sides)
         with store.connect() as client:
             client.call("SELECT", database)
             if (size := client.call("DBSIZE")) != len(ours):
