@@ -342,6 +342,7 @@ class Node:
             text=True,
             timeout=timeout_s,
             check=False,
+            start_new_session=True,  # Linux shares the processors between sessions, and each node has one
         )
 
     @property

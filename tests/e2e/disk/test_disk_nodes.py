@@ -44,14 +44,12 @@ def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
         assert [first.call("GET", number) for number in range(20)] == [b"1"] * 20
 
 
-@pytest.mark.timeout(180)
 def test_a_store_that_is_killed_under_load_loses_nothing_and_needs_no_filling():
     with racks("lmdb", "rocksdb") as (cluster, engines):
         is_good, line = disk_kills.run(cluster, engines, 2, 1500, 0.3)
         assert is_good, line
 
 
-@pytest.mark.timeout(180)
 def test_racks_with_different_engines_serve_alike_are_mended_and_fill_each_other():
     findings = Findings()
     with racks("lmdb", "valkey", "rocksdb") as (cluster, engines):

@@ -20,6 +20,8 @@ def test_replicas_end_equal_in_keys_that_it_has_not_declared(layout):
         worker = lead.pid_of("io[0]")
         with lead.connect(30) as client, lead.store() as store:
             assert client.call("EVAL", SCRIPT, 1, "declared", "answered") is None
+            cluster.wait_equal(timeout_s=60)
+            cluster.wait_quiet()  # or the pause may hold a merge of the other datacenter's entry, and not the script
             assert store.call("CLIENT", "PAUSE", 60_000, "WRITE") == b"OK"
             client.send("EVAL", SCRIPT, 1, "declared", "unanswered")
             wait_for(lambda: b"blocked_clients:1" in store.call("INFO", "clients"), 20, "the script to wait")

@@ -203,7 +203,6 @@ def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_racks_with_different_disk_engines_survive_a_kill_and_sync_from_each_other():
     with (
         contextlib.closing(Engines()) as engines,

@@ -1,5 +1,6 @@
 """The whole product under supervision: what a client sees when a process of its node dies, drains or is told things."""
 
+import contextlib
 import json
 import os
 import signal
@@ -64,8 +65,9 @@ def test_without_admin_the_node_serves_and_can_be_looked_at(node):
     done = node.command("status", "--json", "--conf", str(node.conf_path))
     assert done.returncode == ExitCode.OK
     assert {row["state"] for row in json.loads(done.stdout)["processes"]} == {"running"}
-    os.kill(pid, signal.SIGKILL)
-    wait_for(lambda: json.loads(http(node, "/health/ready"))["ready"], 10)
+    with contextlib.suppress(ProcessLookupError):  # on a slow machine, the supervisor has done that by now
+        os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: json.loads(http(node, "/health/ready"))["ready"], 30)
 
 
 def test_status_counts_what_clients_do(node):

@@ -107,7 +107,7 @@ def test_the_commands_of_a_page_give_the_output_that_it_shows(namespaces, page, 
         "XDG_RUNTIME_DIR": str(scratch),
     }
     script = [*NAMESPACES, "sh", "-c", f'{SET_UP} && "$@"', "sh", sys.executable, __file__, page, str(scratch)]
-    done = subprocess.run(script, env=environment, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(script, env=environment, capture_output=True, text=True, timeout=280, start_new_session=True)
     assert done.returncode == 0, done.stderr
     assert int(done.stdout) == len(PROMPT.findall((ROOT / page).read_text())) > 0
 

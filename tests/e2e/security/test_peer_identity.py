@@ -3,7 +3,6 @@
 import contextlib
 import ssl
 
-import pytest
 from click.testing import CliRunner
 
 from dynomite_mp.cli import commands
@@ -119,7 +118,6 @@ def test_plain_text_is_refused_where_dynomites_encryption_is_configured(nodes, t
         assert b"-REFUSED plain text" in ask_as_peer(client)
 
 
-@pytest.mark.timeout(240)
 def test_a_cluster_switches_to_tls_and_rotates_its_key_without_losing_a_link(nodes):
     cluster = Cluster(nodes.cluster({"dc": {"r1": 2}}, enable_gossip=True, datastore_persistence="none"))
     cluster.start()
