@@ -6,6 +6,7 @@ nodes tell each other which hosts use Sentinel.
 Invariants:
 - all nodes name the same master for a client host, so a client that listens to several Sentinels sees one history;
 - a reply names a node only after that node knows the client's host, because a partition may keep it from learning it;
+- events go out in order and in batches, because this worker must keep answering the other nodes during a failover;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
@@ -16,6 +17,7 @@ import asyncio
 import hashlib
 import math
 import socket
+from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
@@ -41,6 +43,7 @@ REPLICA_ROLE_S: Final = 60.0
 SWEEP_S: Final = 0.25
 TELL_SILENCES: Final = 2  # a node that is still reachable after that is not partitioned
 THIRD_NODES: Final = 3
+SUBSCRIBERS_AT_ONCE: Final = 32
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 NO_MEMBER: Final = error_line("no_member")
 REFUSALS: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("state_forbids")}
@@ -195,6 +198,7 @@ class Sentinel:
         self._hosts = SentinelHosts(context, data_dir=data_dir)
         self._announced = Outlook()  # the last one that had a master
         self._has_master = False
+        self._unannounced: deque[tuple[Session, Outlook, Outlook, bool]] = deque()  # before, after, was down
         self._sweep: asyncio.Task[None] | None = None
         self._refused: set[str] = set()  # the addresses of the clients that the next sweep closes
         self._with_name: dict[bytes, Answer] = {
@@ -368,7 +372,16 @@ class Sentinel:
         if outlook.masters:
             self._announced = outlook
         groups = (self._channels.subscribers_of(channel, with_patterns=True) for channel in CHANNELS)
-        for session in {session: None for group in groups for session in group}:
+        subscribers, was_idle = {session: None for group in groups for session in group}, not self._unannounced
+        self._unannounced.extend((session, before, outlook, was_down) for session in subscribers)
+        if was_idle:
+            self._announce_batch()
+
+    def _announce_batch(self) -> None:
+        batch = [self._unannounced.popleft() for _ in range(min(SUBSCRIBERS_AT_ONCE, len(self._unannounced)))]
+        if self._unannounced:
+            self._context.loop.call_soon(self._announce_batch)
+        for session, before, outlook, was_down in batch:
             old, new = self._named(session, before), self._named(session, outlook)
             for name in self.names:
                 for channel, message in events_between(old, new, name, was_down=was_down):
