@@ -66,6 +66,7 @@ class LostMachine:
     def __init__(self, nodes: Nodes, shape: str, victim: str) -> None:
         layout, self._level = SHAPES[shape]
         conf = moves.QUICK | {"timeout": 3000, "datastore_persistence": "aof_everysec"}
+        conf["datastore_sync_ms"] = 4000  # a new owner waits twice as long before the switch, which a test must see
         first, second = moves.started(nodes, layout, **conf)
         self.values = moves.fill(first, 1200)
         moves.wait_equal_racks([first, second])

@@ -70,7 +70,8 @@ class MoveService:
         self._excluded_s: float | None = None
         self._gate = OPEN
         self._next_peers: list[MapNode] = []
-        self.sync_ms = 0 if context.config.datastore_persistence is DatastorePersistence.NONE else SYNC_MS
+        is_stored = context.config.datastore_persistence is not DatastorePersistence.NONE
+        self.sync_ms = max(SYNC_MS, 2 * context.config.datastore_sync_ms) if is_stored else 0
         self._refusal = NO_MEMBER
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys."""
