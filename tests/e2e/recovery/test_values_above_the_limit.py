@@ -26,7 +26,7 @@ def without_consumers_times(reply):
 def test_a_sync_copies_streams_and_expiring_fields_element_by_element(monkeypatch):
     monkeypatch.setenv("PATH", f"{Path(managed.bundled_binary()).parent}:{os.environ['PATH']}")
     with log_stage(datastore_config=["proto-max-bulk-len 1mb"], **PATIENT) as stage:
-        rng, (leader, _, victim) = random.Random(1), leader_first(stage.cluster)
+        rng, (leader, follower, victim) = random.Random(1), leader_first(stage.cluster)
         writes = [
             *(("XADD", "events", f"{number}-1", "field", rng.randbytes(400_000)) for number in range(1, 8)),
             *(("XGROUP", "CREATE", "events", name, 0) for name in ("busy", "idle")),
@@ -42,6 +42,9 @@ def test_a_sync_copies_streams_and_expiring_fields_element_by_element(monkeypatc
         empty_and_sync(victim)
         wait_for(lambda: stored(victim, "DBSIZE") == 3 and is_in_sync(victim), 60, "the end of the sync")
         for words in (("XINFO", "STREAM", "events", "FULL"), ("PEXPIRETIME", "events"), ("HMGET", "fields", *"abc")):
-            assert without_consumers_times(stored(victim, *words)) == without_consumers_times(stored(leader, *words))
+            # Either replica may be the source, and their delivery times can differ by the time that a reply takes.
+            copy, *sources = (without_consumers_times(stored(node, *words)) for node in (victim, follower, leader))
+            assert copy in sources
+        stage.cluster.wait_equal()
         assert stored(victim, "XPENDING", "events", "busy")[0] == 4
         assert stored(victim, "HPEXPIRETIME", "fields", "FIELDS", 3, *"abc") == [-1, LATER_MS, -1]
