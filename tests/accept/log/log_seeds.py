@@ -31,7 +31,7 @@ PLANS = {
     "suspended": (SUSPENDED, 100),
 }
 MUTANT_PLANS = {
-    "without fencing": SUSPENDED,  # a leader that is only paused or only partitioned steps down by itself
+    "without fencing": SUSPENDED,  # a leader that is only paused or only partitioned steps down anyway
     "without the stored position": Plan(faults=("store_older", "store_empty"), overlap=1),
     "without reconnecting": Plan(level="DC_ONE", overlap=1, faults=("kill", "term")),
 }

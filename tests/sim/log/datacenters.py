@@ -138,6 +138,11 @@ def settle_all(world):
     raise AssertionError("the datacenters never stop writing:\n" + described(world))
 
 
+def settled(world):
+    settle_all(world)
+    assert remote_differences(world) == []
+
+
 def bursts(seed, count, groups=60):
     """Each pair of keys gets a burst of a few kinds of writes and is then left alone, so no later write hides a
     difference between the datacenters. Returns the differences, each with the writes of its keys."""

@@ -7,7 +7,7 @@ import pytest
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
-from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
+from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
 from tests.sim.log.scripts import stored
 from tests.sim.log.world import UNIX_START_US, World
@@ -25,11 +25,6 @@ def isolate(machine):
     heal = partition(machine.world, datacenter_of(machine.world, machine))
     machine.world.run(2.3)
     return heal
-
-
-def settled(world):
-    settle_all(world)
-    assert remote_differences(world) == []
 
 
 def leader(machine):

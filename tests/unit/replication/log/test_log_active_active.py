@@ -10,16 +10,11 @@ import pytest
 from dynomite_mp.datastore.redis import store
 from dynomite_mp.replication.datacenters import arrivals
 from dynomite_mp.replication.log.leader import Leader
-from tests.sim.log.datacenters import call, datacenter_of, datacenters, remote_differences, settle_all
+from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
 from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 from tests.sim.log.runs import FAULTS, partition
 from tests.sim.log.scripts import stored
 from tests.sim.log.world import Link
-
-
-def settled(world):
-    settle_all(world)
-    assert remote_differences(world) == []
 
 
 def leader_in(world, machine):

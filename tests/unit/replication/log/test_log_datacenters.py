@@ -5,7 +5,15 @@ import pytest
 from dynomite_mp.replication.datacenters import exchange
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Error
-from tests.sim.log.datacenters import RemotePlan, RemoteRun, bursts, call, datacenter_of, remote_differences, settle_all
+from tests.sim.log.datacenters import (
+    RemotePlan,
+    RemoteRun,
+    bursts,
+    call,
+    datacenter_of,
+    settle_all,
+    settled,
+)
 from tests.sim.log.runs import FAULTS, ask, partition, send, started
 from tests.sim.log.world import UNIX_START_US, World
 
@@ -24,11 +32,6 @@ def datacenters(count=2, racks=1, limits=None):
 
 def cut_off(world, machine):
     return partition(world, datacenter_of(world, machine))
-
-
-def settled(world):
-    settle_all(world)
-    assert remote_differences(world) == []
 
 
 @pytest.mark.parametrize("name", PLANS)
