@@ -1,5 +1,6 @@
 """memcached in two datacenters, where replicas evict separately and no memcached knows the nodes' time."""
 
+import contextlib
 import shutil
 import time
 
@@ -15,13 +16,24 @@ LAYOUT = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}
 
 
 @pytest.fixture(scope="module", params=[-120_000, 120_000], ids=["set back", "set forward"])
-def cluster(request):
+def clock_offset_ms(request):
     """The nodes' clocks are those of machines that were corrected after their memcached had started."""
+    return request.param
+
+
+@contextlib.contextmanager
+def two_datacenters(clock_offset_ms):
     conf = {"data_store": "memcache", "peer_silence_ms": 5000, "timeout": 30_000}
-    with running_cluster(LAYOUT, debug_clock_offset_ms=request.param, **conf) as made:
+    with running_cluster(LAYOUT, debug_clock_offset_ms=clock_offset_ms, **conf) as made:
         made.wait_leading()
         yield made
         assert not [node.tail() for node in made.nodes if "Traceback" in node.log()]
+
+
+@pytest.fixture(scope="module")
+def cluster(clock_offset_ms):
+    with two_datacenters(clock_offset_ms) as made:
+        yield made
 
 
 def at_store(node, text):
@@ -73,15 +85,15 @@ def test_a_deadline_more_than_30_days_ahead_is_given_in_memcacheds_own_time(clus
     wait_everywhere(cluster, b"mg far t", lambda reply: b" t" in reply and abs(int(reply[4:]) - seconds) < 45)
 
 
-def test_a_delayed_flush_at_a_unix_time_reaches_both_datacenters_at_that_time(cluster):
-    with Text(cluster.nodes[0].host) as client:
+def test_a_delayed_flush_at_a_unix_time_reaches_both_datacenters_at_that_time(clock_offset_ms):
+    """A flush may reach the other datacenter after its reply, so it must not hit the cluster of the other tests."""
+    with two_datacenters(clock_offset_ms) as cluster, Text(cluster.nodes[0].host) as client:
         store_everywhere(cluster, client, b"flushed")
         deadline_s = now_s(cluster) + 3
         assert client.call(b"flush_all %d" % deadline_s) == b"OK\r\n"
         wait_for(lambda: client.call(b"mg flushed") == b"EN\r\n", 30, "the flush")
         assert now_s(cluster) >= deadline_s - 1
         wait_everywhere(cluster, b"mg flushed", b"EN\r\n".__eq__)
-        assert client.call(b"flush_all") == b"OK\r\n"
 
 
 def test_an_increment_sets_its_deadline_in_a_datacenter_that_has_to_allocate_another_item(cluster):
