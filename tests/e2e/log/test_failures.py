@@ -165,8 +165,10 @@ def test_a_leader_that_is_put_on_standby_hands_over_and_catches_up_afterwards():
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_node_that_restarts_beside_a_majority_never_leads_alone():
-    """The others have failed to connect so often that they try only once a second."""
+    """The others have failed to connect so often that they try only once a second. A `peer_silence_ms` above that
+    would hide the fault."""
     with log_stage() as stage:
         leader, _, node = leader_first(stage.cluster)
         for count in range(1, 7):
