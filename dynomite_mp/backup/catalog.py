@@ -203,12 +203,14 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
     """Yield the backups of one cluster that have `keep` intact successors. A stale one succeeds only stale ones.
 
     A backup that has far more keys than each successor stays, because it may be the last one from before a loss.
+    Copies of a backup count once, and stay as long as that backup does.
     """
-    intact: list[bool] = []  # whether each is stale
+    intact: dict[object, bool] = {}  # whether each is stale
     most_keys = 0
     for manifest in reversed(manifests) if len(manifests) > keep else ():
         is_stale = any(file.is_stale for file in manifest.files)
-        has_successors = sum(is_stale or not other for other in intact) >= keep
+        taken = manifest.started_ms, *(file.name for file in manifest.files)  # a copy has only another folder
+        has_successors = taken not in intact and sum(is_stale or not other for other in intact.values()) >= keep
         keys = _most_keys(location, manifest)
         if has_successors and keys <= most_keys * SHRINK_FACTOR:
             yield manifest.name
@@ -222,7 +224,7 @@ def _surplus(location: Location, manifests: Sequence[Manifest], keep: int, progr
                     f"{manifest.name} is kept, because it has {keys:,} keys and the newer backups have at most"
                     f" {most_keys:,}; if those keys were deleted on purpose, delete its folder"
                 )
-            intact.append(is_stale)
+            intact[taken] = is_stale
             most_keys = max(most_keys, keys)
         except BackupError as error:
             if isinstance(error, LocationError) and not isinstance(error, Missing):

@@ -148,6 +148,13 @@ def test_prune_keeps_as_many_backups_as_can_be_restored(location):
     assert [note.split()[0] for note in progress.notes] == ["day5", "day3"]
 
 
+def test_prune_counts_the_copies_of_a_backup_once(location):
+    for name, started_ms in (("day1", 1), ("day2", 2), ("day3", 3), ("day3-copy", 3)):
+        add_backup(location, name, started_ms)
+    assert catalog.prune(location, 2, Progress(), is_dry_run=False) == ["day1"]
+    assert catalog.prune(location, 1, Progress(), is_dry_run=False) == ["day2"]
+
+
 @pytest.mark.parametrize("name", ["", "production"])
 def test_clusters_with_the_same_name_do_not_prune_or_replace_each_other(location, name):
     add_backup(location, "production", 1, cluster=name, addresses=["10.0.0.1:8101", "10.0.0.2:8101"])
