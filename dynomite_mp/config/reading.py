@@ -26,6 +26,7 @@ from dynomite_mp.config.setting_row import Setting
 from dynomite_mp.config.settings import CONSISTENCIES, DEFAULT_POOL, SECURE_OPTIONS, SETTINGS, Config
 from dynomite_mp.config.settings_text import describe
 from dynomite_mp.config.slips import EMPTY, find_slip, foreign_byte
+from dynomite_mp.config.unit_warnings import unit_warnings
 from dynomite_mp.config.values import (
     TOKEN_SPACE,
     Address,
@@ -488,7 +489,7 @@ def check_together(config: Config, given: Mapping[str, Given], reading: Reading)
         reading.directive(given["homes"], "homes", "has no effect", "remove `replication: fanout`")
     for key, why in conflicts(config).items():
         reading.directive(given[key], key, "has no effect", why)
-    reading.warnings += open_port_warnings(config)
+    reading.warnings += open_port_warnings(config) + unit_warnings(config)
     note_prefixes(config, given, reading)
     note_tokens(config, given, reading)
 

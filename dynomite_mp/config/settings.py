@@ -193,7 +193,7 @@ class Config:
         "datastore", read.choice(DatastorePersistence), "aof_everysec",
         "How the managed datastore saves its data: aof_everysec (an append-only file) or none.")
     datastore_maxmemory_bytes: int = setting(
-        "datastore", read.size_bytes(), "0",
+        "datastore", read.read_memory_limit, "0",
         "Memory limit of the managed Valkey or Redis (its maxmemory). 0: none. Use the same value on all replicas.",
         unit="bytes")
     datastore_eviction_policy: read.EvictionPolicy = setting(
@@ -641,6 +641,11 @@ class Config:
     def node_name(self) -> str:
         """The name Netflix Dynomite gives a node: the host part of dyn_listen."""
         return self.dyn_listen.host or str(self.dyn_listen)
+
+    @property
+    def leaves_databases(self) -> bool:
+        """Whether the datastore may have databases that belong to another application."""
+        return self.datastore is not None and self.databases < SETTINGS["databases"].default_value()
 
     def peer_timeout_ms(self, *, same_datacenter: bool, write: bool) -> int:
         """Deadline of a request to a peer."""

@@ -278,6 +278,14 @@ def size_bytes(*, low: int = 0, high: int = MAX_SIZE_BYTES, power_of_two: bool =
     return read
 
 
+def read_memory_limit(text: str) -> int:
+    """0 for none, or a size. An empty server takes about 1 MiB, so below that it would refuse or evict every key."""
+    value = size_bytes()(text)
+    if 0 < value < SIZE_UNITS["mb"]:
+        raise InvalidValue(f"is only {value} bytes, which holds no key", "write a unit, such as 512mb or 4gb")
+    return value
+
+
 def choice(kind: type[E]) -> Callable[[str], E]:
     """Reader of one of an enum's values, exactly."""
     return one_of({member.value: member for member in kind})

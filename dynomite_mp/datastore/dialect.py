@@ -72,6 +72,16 @@ class Dialect(Protocol):
     def refusal(self, reply: bytes) -> str:
         """Return the error text of a reply to `login`, `upgrade` or `ping`, or "" for a success."""
 
+    def naming(self, name: str, /) -> bytes:
+        """Return the request that names this connection, or b"" if connections have no names. The reply is one line."""
+
+    @property
+    def connections(self) -> bytes:
+        """The request that lists the datastore's connections, or b"" if they have no names."""
+
+    def connection_names(self, reply: Any, idle_s: int, /) -> list[str]:
+        """Return the names of the connections that were used within `idle_s`, from the reply to `connections`."""
+
     def backup_filter(self) -> Callable[[bytes], bytes]:
         """Return a filter for the requests of one backup connection. It raises backup_filters.Forbidden."""
 

@@ -128,6 +128,7 @@ def prepare(options: StartOptions) -> Boot:
     boot = Boot(options, config, NodePaths.of(config), Notifier(), listeners, credentials=credentials)
     try:
         raise_file_limit()
+        warn_of_former_data_dir(config)
         boot.paths.make()
         _take_locks(boot)
         _heal_files(boot.paths.data_dir)
@@ -145,6 +146,17 @@ def prepare(options: StartOptions) -> Boot:
         boot.close()
         raise BootError(ExitCode.BOOT_FAILED, str(error)) from error
     return boot
+
+
+def warn_of_former_data_dir(config: Config) -> None:
+    """The default data_dir is named after three settings, so a node starts empty when one of them changes."""
+    own = configuration.default_data_dir(config)
+    if config.data_dir != own or own.exists():
+        return
+    address = f".{config.dyn_listen}".replace("/", "_")
+    for path in sorted(file.parent for file in own.parent.glob(f"*/{identity.FILE}")):
+        if path.name.endswith(address) or path.name.startswith(f"{own.name.removesuffix(address)}."):
+            logger.warning("this node starts empty in %s; if its files are those in %s, set data_dir", own, path)
 
 
 def sweep_slabs() -> None:

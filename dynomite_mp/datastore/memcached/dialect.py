@@ -75,6 +75,7 @@ class MemcacheReplies:
 class Memcache:
     """Implements datastore.dialect.Dialect for memcached."""
 
+    connections = b""
     lists_keys_directly = True
     log_files = database_probes = ()
     ping = limits = b"version\r\n"
@@ -100,6 +101,12 @@ class Memcache:
 
     def refusal(self, reply: bytes) -> str:
         return "" if reply.startswith(b"VERSION") else reply.split(b"\r\n", 1)[0].decode(errors="replace")
+
+    def naming(self, _name: str) -> bytes:
+        return b""
+
+    def connection_names(self, _reply: Any, _idle_s: int) -> list[str]:
+        return []
 
     def backup_filter(self) -> MemcachedFilter:
         return MemcachedFilter()

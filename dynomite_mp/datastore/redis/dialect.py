@@ -67,6 +67,7 @@ NO_SUCH_DATABASE: Final = 2**31 - 1
 LARGEST: Final = "proto-max-bulk-len"
 SAMPLED_KEYS: Final = 4000
 """How many keys are counted in a datastore that keeps no count. A full sync of so few keys does not use REPLICAOF."""
+NAMED_CONNECTION: Final = re.compile(rb" name=(\S+) .*?\bidle=(\d+)")
 NUMERIC_CURSORS: Final = "redis-cursor-compatible"
 TEXT_CURSORS: Final = f"the datastore returns cursors that are not numbers; in Kvrocks, set {NUMERIC_CURSORS} to yes"
 
@@ -78,6 +79,7 @@ class Redis:
     ping = request("PING")
     upgrade = request("HELLO", 3)
     limits = request("CONFIG", "GET", LARGEST)
+    connections = request("CLIENT", "LIST")
     log_files = ("appendonlydir/*.incr.aof", "appendonly.aof")  # since Redis 7, and before
 
     def __init__(self, databases: int = 1) -> None:
@@ -102,6 +104,13 @@ class Redis:
 
     def refusal(self, reply: bytes) -> str:
         return "" if reply.startswith(ASSENTS) else reply.split(b"\r\n", 1)[0].decode(errors="replace")
+
+    def naming(self, name: str) -> bytes:
+        return request("CLIENT", "SETNAME", name)
+
+    def connection_names(self, reply: Any, idle_s: int) -> list[str]:
+        rows = NAMED_CONNECTION.findall(reply) if isinstance(reply, bytes) else ()  # the user may lack the right
+        return [name.decode(errors="replace") for name, idle in rows if int(idle) < idle_s]
 
     def backup_filter(self) -> RedisFilter:
         return RedisFilter()

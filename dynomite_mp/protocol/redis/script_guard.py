@@ -8,7 +8,8 @@ Two cases are correct on one node and stay allowed: a database from 1 up, which 
 the hash tag of the script's first key.
 
 Datacenters exchange only writes that have keys. So with several datacenters, `flushing_by_key` turns a script's FLUSHDB
-or FLUSHALL into one UNLINK for each key, and its SWAPDB into an error.
+or FLUSHALL into one UNLINK for each key, and its SWAPDB into an error. `flushing_by_database` keeps a FLUSHALL out of
+the databases that the node does not serve.
 
 The leader of the replication log hides its position from every script that can write (script_probes). A read-only
 script runs at any replica, so `hiding_position` does the same for it.
@@ -89,7 +90,32 @@ local redis = (function(real, db, reserved)
 end)(redis, %d, '%b') local server = redis;
 """.split()
 )
-
+BY_DATABASE: Final = b" ".join(
+    b"""
+local redis = (function(real, db, databases)
+  local function instead(call, name, ...)
+    local lower = tostring(name):lower()
+    if lower ~= 'flushall' then
+      local r = call(name, ...)
+      if lower == 'select' and not r.err then db = tonumber((...)) end
+      return r
+    end
+    local r
+    for each = 0, databases - 1 do
+      r = real.pcall('select', each)
+      if not r.err then r = real.pcall('flushdb', ...) end
+      if r.err then break end
+    end
+    real.pcall('select', db)
+    if r.err and call == real.call then error(r) end
+    return r
+  end
+  return setmetatable({
+    call = function(...) return instead(real.call, ...) end,
+    pcall = function(...) return instead(real.pcall, ...) end}, {__index = real})
+end)(redis, %d, %d) local server = redis;
+""".split()
+)
 
 
 def lua_text(text: bytes) -> bytes:
@@ -171,6 +197,11 @@ def flushing_by_key(text: bytes, database: int) -> bytes:
     """Return the script with flushes that delete each key. `text` may have the guard, which then decides first."""
     error = WIRE_ERRORS["script_swaps_databases"].text[1:].encode()
     return _behind(BY_KEY % (error, database, lua_text(RESERVED)), text)
+
+
+def flushing_by_database(text: bytes, args: Sequence[bytes], database: int, databases: int) -> bytes:
+    """Return the script with a FLUSHALL that empties only the first `databases`, or `text` if it calls none."""
+    return _behind(BY_DATABASE % (database, databases), text) if b"flushall" in _may_call(text, args) else text
 
 
 def _behind(code: bytes, text: bytes) -> bytes:

@@ -3,6 +3,8 @@
 It also asks the supervisor to restart a managed datastore that is stuck in a script. Such a server ignores SIGTERM, and
 refuses SCRIPT KILL once the script has written.
 
+The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
+
 Invariant: the datastore is restarted only while other replicas lead all of its shards. Otherwise it may hold the only
 whole copy, and an operator must decide.
 """
@@ -19,7 +21,7 @@ from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.metrics.report import node_id
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.links.store_stream import open_store
+from dynomite_mp.workers.links.store_stream import connection_name, open_store
 
 log = logging.getLogger("dynomite_mp.admin")
 
@@ -76,14 +78,24 @@ class DatastorePulse:
         self._asked_s = self._asked_s or time.monotonic()
         async with asyncio.timeout(RECONNECT_S):
             reader, writer = await open_store(address, self._context.dialect)
+        name = ""
         with contextlib.closing(writer):
             while True:
                 self._asked_s = self._asked_s or time.monotonic()
-                writer.write(self._context.dialect.ping)
+                wanted = self._name()
+                writer.write(self._context.dialect.naming(wanted) if wanted != name else self._context.dialect.ping)
                 async with asyncio.timeout(RECONNECT_S):
                     reply = await reader.readline()
                 if not reply:
                     raise DatastoreUnreachable("it has closed the connection")
                 self._is_in_script = reply.startswith(BUSY)
                 self._asked_s = self._asked_s if self._is_in_script else None
+                name = name if self._is_in_script else wanted
                 await asyncio.sleep(PING_S)
+
+    def _name(self) -> str:
+        """Nodes without peers have no name, because several of them may serve one datastore."""
+        context, topology = self._context, self._source.view.topology
+        has_names = context.config.datastore is not None and context.dialect.connections
+        is_named = has_names and any(not node.is_local for node in topology.nodes()) and self._source.uses_datastore()
+        return connection_name(context.node_id, topology.local.address) if is_named else ""

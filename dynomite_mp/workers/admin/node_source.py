@@ -46,6 +46,9 @@ class SlabSource:
     def figures(self) -> NodeMetrics:
         return read_node(self._slab, self._identity)
 
+    def uses_datastore(self) -> bool:
+        return bool(self._slab.totals().get("server_up"))
+
     def tick(self) -> None:
         """Sample the histograms if a sample is due. Call this once a second."""
         now_s = time.monotonic()

@@ -237,7 +237,7 @@ class IoWorker(Worker):
             self._connect_datastore()
             try:
                 await asyncio.wait_for(self._first_up.wait(), FIRST_DATASTORE_S)
-                await self._moves.identify_datastore()
+                await asyncio.wait_for(self._moves.ask_datastore(), 2 * FIRST_DATASTORE_S)
             except TimeoutError:
                 log.warning("the datastore does not answer yet; clients get an error until it does")
         else:
@@ -474,10 +474,10 @@ class IoWorker(Worker):
                     self.config.server_retry_timeout,
                 )
                 self._links.append(link)
+                link.suspend(self._moves.shares_datastore)
                 link.start()
 
     def _suspend_datastore(self, is_suspended: bool) -> None:
-        self._log.suspend(is_suspended)
         for link in self._links:
             link.suspend(is_suspended)
 

@@ -11,6 +11,17 @@ from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.links.security import SECURITY
 
 READ_BYTES: Final = 256 * 1024
+NAME_PREFIX: Final = "dynomite-mp/"
+
+
+def connection_name(node_id: int, address: str) -> str:
+    """Return the name by which other nodes see that this node uses a datastore."""
+    return f"{NAME_PREFIX}{node_id:x}/{address}"
+
+
+def node_of_connection(name: str) -> str:
+    """Return the peer address in a `connection_name`, or "" for any other name."""
+    return name.removeprefix(NAME_PREFIX).partition("/")[2] if name.startswith(NAME_PREFIX) else ""
 
 
 async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -196,14 +196,15 @@ def test_a_replica_with_the_datastore_of_another_rack_leaves_it_alone(nodes):
         wait_for(lambda: is_in_sync(right), 30, "the replicas")
         assert right.call("INCR", "n") == 1
         wait_for(lambda: all(read_stored(node.directory / "data").datastore_address for node in (right, wrong)), 30)
+        with kit.connect(shared) as link:
+            wait_for(lambda: b"name=dynomite-mp/" in link.call("CLIENT", "LIST"), 30, "the owner's connection")
         wrong.stop()
         wrong.conf["servers"] = right.conf["servers"]
         wrong.start(wait=False)
         wait_for_finding(other, "it has the same datastore as")
         wait_for(lambda: right.call("SET", "n", 0) == b"OK", 30, "a leader")
-        seen = [node.log().count("another client has changed") for node in made]
         assert [node.call("INCR", "n") for node in (right, other) * 10] == list(range(1, 21))
-        assert [node.log().count("another client has changed") for node in made] == seen
+        assert not any("another client has changed" in node.log() for node in made)
 
 
 def test_a_file_that_is_no_pid_file_is_not_overwritten(nodes):

@@ -13,7 +13,7 @@ BASE = {"listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101"}
     [("4gb", 4 << 30), ("4G", 4 * 10**9), ("512 MiB", 512 << 20), ("16Gi", 16 << 30), ("1kb", 1024), ("77", 77)],
 )
 def test_a_size_may_have_a_unit(text, size_bytes):
-    assert build(BASE | {"datastore_maxmemory_bytes": text}).datastore_maxmemory_bytes == size_bytes
+    assert build(BASE | {"spill_limit_bytes": text}).spill_limit_bytes == size_bytes
 
 
 def test_a_line_is_split_like_one_of_redis_conf():
@@ -25,6 +25,7 @@ def test_a_line_is_split_like_one_of_redis_conf():
     ("values", "complaint"),
     [
         ({"datastore_maxmemory_bytes": "1.5gb"}, "such as 4gb"),
+        ({"datastore_maxmemory_bytes": "4096"}, "only 4096 bytes"),
         ({"datastore_maxmemory_bytes": "4 parsecs"}, "such as 4gb"),
         ({"datastore_maxmemory_bytes": "9" * 30 + "tb"}, "is not a number"),
         ({"datastore_config": ["MaxMemory 1gb"]}, "use datastore_maxmemory_bytes"),

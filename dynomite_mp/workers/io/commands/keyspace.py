@@ -79,6 +79,10 @@ class Keyspace:
         return reply
 
     async def _flush(self, session: Session, words: list[bytes]) -> bytes:
+        if self._context.is_alone and words[0].lower() == b"flushall" and self._context.config.leaves_databases:
+            sessions = (replace(session, database=number) for number in range(self._context.config.databases))
+            flushed = [await self._alone(one, [b"FLUSHDB", *words[1:]]) for one in sessions]
+            return next(filter(is_error, flushed), OK_LINE)
         if self._context.is_alone:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):

@@ -14,6 +14,7 @@ from dynomite_mp.protocol.redis import script_rights, transactions
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import (
+    flushing_by_database,
     flushing_by_key,
     guarded,
     hiding_position,
@@ -88,10 +89,10 @@ class Scripts:
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
         is_logged = context.conversations.is_logged
         has_remote = len(context.near) < context.nodes and is_logged
-        if not (is_sharded or is_logged):
+        if not (is_sharded or is_logged or config.leaves_databases):
             return words
         name = words[0].lower()
-        if name == b"eval" and not (is_sharded or has_remote):
+        if name == b"eval" and not (is_sharded or has_remote or config.leaves_databases):
             return words
         script = self._functions.as_any_script(words) if name.startswith(b"fcall") else words
         if script[0].lower() not in (b"eval", b"eval_ro"):
@@ -99,6 +100,8 @@ class Scripts:
         text = script[1]
         if is_sharded and needs_guard(text, script[3:], database):
             text = guarded(text, database, config.hash_tag or b"")
+        if config.leaves_databases:
+            text = flushing_by_database(text, script[3:], database, config.databases)
         if has_remote and may_flush(script[1], script[3:]):
             text = flushing_by_key(text, database)
         if is_logged and name != b"eval" and may_see_position(script[1], script[3:]):

@@ -234,12 +234,22 @@ class Transactions:
             for number, (own, piece) in enumerate(pieces):
                 part = parts.setdefault(self._owner_of(database, own[0]), Part(database))
                 part.keys |= dict.fromkeys(own)
-                part.commands.append(((place, number), database, piece))
+                part.commands += self._within_databases(row, words, ((place, number), database, piece))
         if of_all_keys and parts:
             return error_line("transaction_of_all_keys", of_all_keys)
         if len(parts) > 1 and self._context.config.transactions is not enums.Transactions.SPLIT:
             return error_line("transaction_spans_nodes")
         return b""
+
+    def _within_databases(
+        self, row: Command, words: list[bytes], command: tuple[Place, int, bytes]
+    ) -> list[tuple[Place, int, bytes]]:
+        """Replace a FLUSHALL that would reach another application's databases. The first FLUSHDB gives the reply."""
+        config = self._context.config
+        if row.name != "flushall" or not config.leaves_databases:
+            return [command]
+        asked = request(b"FLUSHDB", *words[1:])
+        return [(NOBODYS if number else command[0], number, asked) for number in range(config.databases)]
 
     def _names_of(self, row: Command, asked: bytes, database: int) -> list[bytes] | None:
         """Return the keys that select a command's datastore, or None if the node executes or refuses the command."""

@@ -47,7 +47,7 @@ class WorkerLog:
         self._service: LogService | None = None
         self._state = NodeState.NORMAL
         self._timeout_ms = context.config.timeout
-        self.is_in_sync = False
+        self.is_in_sync = self._is_suspended = False
         self.is_wanted = True  # False if this node never runs the log
         self.preferred: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
@@ -84,6 +84,7 @@ class WorkerLog:
         if self._service is not None:
             service = self._service
             service.swap(topology, links)
+            service.suspend(self._is_suspended)
             if not self.has_map:
                 self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
@@ -127,7 +128,8 @@ class WorkerLog:
             self._service.move_home(rule, datacenter, is_forced=verb == "force")
 
     def suspend(self, is_suspended: bool) -> None:
-        """Keep the log away from a datastore that is another node's."""
+        """Keep the log away from a datastore that is another node's, or may be."""
+        self._is_suspended = is_suspended
         if self._service is not None:
             self._service.suspend(is_suspended)
 

@@ -17,6 +17,7 @@ from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
+from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify, search
 from dynomite_mp.workers.io.moves.orders import Orders
@@ -33,8 +34,8 @@ WOULD_HIDE_KEYS: Final = (
     "stored ones; undo that change, and use dynomite-mp topology apply"
 )
 HAS_OTHERS_KEYS: Final = (
-    "its datastore has keys that other nodes own, which no client could find; this node serves no keys. Start it with "
-    "an empty datastore, and copy the keys with dynomite-mp import"
+    "its datastore has keys that other nodes own, which no client could find; this node serves no keys. Correct "
+    "`servers`, or start it with an empty datastore and copy the keys with dynomite-mp import"
 )
 OTHER_HASHING: Final = "its keys were stored with `%s`, so this node serves no keys; restore these settings"
 HAS_LOCAL_KEYS: Final = (
@@ -77,7 +78,7 @@ class WorkerMoves:
         """`obstacle` returns why keys cannot be moved now, or "". It is None if this node never runs the log."""
         self._obstacle = obstacle
         self.suspend_datastore: Callable[[bool], None] = lambda _is_suspended: None
-        """Hears whether the datastore is another node's. The gate would stop neither the log nor other nodes."""
+        """Hears whether the datastore is another node's. The gate would not stop other nodes."""
         self._path = path
         self._views = views
         self._context = context
@@ -86,6 +87,14 @@ class WorkerMoves:
         self._keeper: MapKeeper | None = None
         if context.index == 0 and obstacle is not None:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
+        self._logs, is_new = logs, not self._has_used_datastore()
+        self._check = DatastoreCheck(
+            context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new
+        )
+
+    @property
+    def shares_datastore(self) -> bool:
+        return self._placement.shares_datastore
 
     @property
     def serves_keys(self) -> bool:
@@ -123,13 +132,19 @@ class WorkerMoves:
             self._identifying = asyncio.get_running_loop().create_task(self._identify())
         return self._identifying
 
+    async def ask_datastore(self) -> None:
+        """Return when the datastore has told its id, and whether another node is connected to it."""
+        await asyncio.shield(self.identify_datastore())
+        await self._check.has_asked.wait()
+
     async def _identify(self) -> None:
         if self._context.config.datastore is not None and (found := await identify(self._context, self._path)):
             self._placement.note_datastore(found)
 
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
-        self.suspend_datastore(self._placement.shares_datastore)
+        self._logs.suspend(self.shares_datastore or self._check.is_pending)
+        self.suspend_datastore(self.shares_datastore)
         if self._keeper is not None:
             self._keeper.set_outvoted(is_outvoted)
         else:
@@ -157,6 +172,7 @@ class WorkerMoves:
         return (*alerts, self._placement.objection) if self._placement.objection else alerts
 
     def close(self) -> None:
+        self._check.close()
         if self._keeper is not None:
             self._keeper.close()
 
@@ -184,8 +200,9 @@ class MapKeeper:
         self._local_key: bytes | None = None  # one that a change of the settings has hidden; None: not searched yet
         self._changed_s = time.monotonic()
         self._writes = 0  # the count of write requests when the node was last found empty
-        # Only a node that starts for the first time can have been put in front of a filled datastore.
-        self._is_unchecked = context.node_boot == 1
+        # At its first start, or with a new `servers`, a node can have been put in front of a filled datastore.
+        has_moved = self._mover.store.stored.datastore_address not in ("", datastore_address_of(context.config))
+        self._is_unchecked = context.node_boot == 1 or has_moved
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         nodes = self._mover.map.nodes
@@ -266,7 +283,8 @@ class MapKeeper:
         # A start with the wrong data_store or `servers` must not claim the keys, so only a write changes them.
         data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
         config = self._context.config
-        address = ("" if has_new_writes else store.stored.datastore_address) or datastore_address_of(config)
+        claims = has_new_writes and not (self._is_unchecked and self._is_sharded)
+        address = ("" if claims else store.stored.datastore_address) or datastore_address_of(config)
         may_remain = store.stored.has_local_tags and self._local_key is None
         has_local_tags = may_remain if config.owns_empty_tags else bool(config.hash_tag)
         stored = replace(

@@ -26,6 +26,20 @@ class PlacementWatch:
         self._links: list[PeerLink] = []
         self._datastore = ""
         self._datastores: set[str] = set()  # a peer's profile may be from before a restart of the datastore
+        self._address = self._user = ""
+
+    @property
+    def has_tried_peers(self) -> bool:
+        return all(link.times_up or link.last_error or link.is_resting for link in self._links)
+
+    def is_in_cluster(self, address: str) -> bool:
+        """This node's own address counts, because it may have replaced a machine whose connections are still open."""
+        return address == self._address or any(link.node.address == address for link in self._links)
+
+    def note_user(self, address: str) -> None:
+        """Note the address of another node that is connected to the datastore, or "" if there is none."""
+        self._user = address
+        self._judge()
 
     def note_datastore(self, datastore_id: str) -> None:
         self._datastore = datastore_id
@@ -34,6 +48,7 @@ class PlacementWatch:
 
     def swap(self, topology: Topology, links: Iterable[PeerLink], *, is_member: bool) -> None:
         local, self._links = topology.local, [link for link in links if link.index == 0]
+        self._address = local.address
         is_sharded = any(len(rack.nodes) > 1 for dc in topology.datacenters for rack in dc.racks)
         told = local.address, place_of(local) if is_member else "", SECURITY.placement, is_sharded
         SECURITY.profile = lambda: Profile(*told, self._has_keys(), self._datastore, self._has_used()).packed()
@@ -46,18 +61,19 @@ class PlacementWatch:
         peers = [link.profile._replace(address=link.node.address) for link in self._links if link.profile is not None]
         other = outvoted_by(own, self._has_keys(), peers) if any(difference(own, one) for one in peers) else None
         owner = datastore_owner(self._datastores, self._has_used(), peers) if self._datastores else None
+        user = owner.address if owner is not None else self._user
         objection = ""
         if other is not None:
             objection = (
                 f"this node serves no keys, because it would put them elsewhere than {other.address}:"
                 f" {difference(own, other)}; give all nodes the same setting, and restart this one"
             )
-        elif owner is not None:
+        elif user:
             objection = (
-                f"this node serves no keys, because it has the same datastore as {owner.address}; give each node its"
+                f"this node serves no keys, because it has the same datastore as {user}; give each node its"
                 " own server under `servers`, and restart the node whose file was wrong"
             )
-        if (bool(objection), owner is not None) != (bool(self.objection), self.shares_datastore):
-            self.objection, self.shares_datastore = objection, owner is not None
+        if (bool(objection), bool(user)) != (bool(self.objection), self.shares_datastore):
+            self.objection, self.shares_datastore = objection, bool(user)
             log.log(logging.ERROR if objection else logging.INFO, "%s", objection or "this node serves keys again")
             self._on_change()

@@ -1,0 +1,67 @@
+"""A node keeps out of datastores and databases that are not its own."""
+
+from dynomite_mp.workers.io.moves.worker_moves import read_stored
+from tests.kit import rdb_values as kit
+from tests.kit.cluster import Cluster
+from tests.kit.nodes import wait_for
+
+
+def servers_of(store):
+    return [f"{store.host}:{store.port}:1"]
+
+
+def ask(store, *words, database=0):
+    with kit.connect(store) as link:
+        link.call("SELECT", database)
+        return link.call(*words)
+
+
+def test_a_new_cluster_leaves_the_datastore_of_a_running_one_alone(nodes):
+    owner, _ = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="production")
+    copy, _ = copies = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="staging")
+    with kit.server() as store:
+        owner.conf["servers"] = copy.conf["servers"] = servers_of(store)
+        Cluster(made).start()
+        wait_for(lambda: owner.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        wait_for(lambda: b"name=dynomite-mp/" in ask(store, "CLIENT", "LIST"), 30, "the owner's connection")
+        for node in copies:
+            node.start(wait=False)
+        copy.logged(f"it has the same datastore as {owner.host}", 60)
+        assert "another node's datastore" in str(wait_for(lambda: copy.call("DEL", "k"), 30))
+        assert ask(store, "GET", "k") == b"v" and "another client has changed" not in owner.log()
+
+
+def test_nodes_with_swapped_datastores_serve_no_keys(nodes):
+    first, second = made = nodes.cluster({"dc1": {"r1": 2}})
+    keys = [Cluster(made).key_of(node) for node in made]
+
+    def restart_swapped():
+        first.stop(), second.stop()
+        first.conf["servers"], second.conf["servers"] = second.conf["servers"], first.conf["servers"]
+        first.start(wait=False), second.start(wait=False)
+
+    with kit.server() as one, kit.server() as other:
+        first.conf["servers"], second.conf["servers"] = servers_of(one), servers_of(other)
+        Cluster(made).start()
+        assert [node.call("SET", key, 1) for node, key in zip(made, keys, strict=True)] == [b"OK"] * 2
+        wait_for(lambda: all(read_stored(node.directory / "data").datastore_address for node in made), 30)
+        restart_swapped()
+        for node, key in zip(made, keys, strict=True):
+            node.logged("has keys that other nodes own", 60)
+            assert isinstance(node.call("GET", key), Exception)
+        restart_swapped()
+        wait_for(lambda: first.call("MGET", *keys) == [b"1"] * 2, 60, "both keys")
+
+
+def test_flushall_leaves_the_databases_of_another_application(nodes):
+    script = "redis.call('select', 1) local r = redis.call('FLUSHALL') redis.call('set', 'after', 1) return r"
+    with kit.server() as store:
+        node = nodes.start(servers=servers_of(store), databases=2)
+        for commands in [("FLUSHALL",)], [("MULTI",), ("FLUSHALL", "ASYNC"), ("EXEC",)], [("EVAL", script, 0)]:
+            for database in range(3):
+                ask(store, "SET", "k", 1, database=database)
+            with node.connect(30) as client:
+                wait_for(lambda: client.call("GET", "k") == b"1", 30, "the datastore")
+                assert [client.call(*words) for words in commands][-1] in (b"OK", [b"OK"])
+            assert [ask(store, "GET", "k", database=database) for database in range(3)] == [None, None, b"1"]
+        assert ask(store, "GET", "after", database=1) == b"1"
