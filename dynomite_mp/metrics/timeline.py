@@ -60,6 +60,7 @@ class Observer:
         self._lost: set[str] = set()
         self._behind: set[str] = set()  # shards
         self._opened: set[str] = set()  # shards; a new replica has no datastore for a moment, which is no event
+        self._joined: set[str] = set()  # shards; before its first election, a replica is isolated without a partition
         self._has_served = first is not None
 
     def events(self, own_id: str, now: Observation, now_s: float) -> list[Event]:
@@ -93,6 +94,8 @@ class Observer:
             old = earlier.get(row.shard)
             if old is not None and old.role not in ("no datastore", "unreachable"):
                 self._opened.add(row.shard)
+            if old is not None and old.role in ("leader", "follower"):
+                self._joined.add(row.shard)
             if row.role == "leader" and (old is None or (old.role, old.epoch) != (row.role, row.epoch)):
                 yield "election", f"has become the leader of shard {row.shard}, in epoch {row.epoch}"
             if row.role in ("leader", "follower") and (row.shard in self._behind or now.full_syncs > before.full_syncs):
@@ -102,7 +105,9 @@ class Observer:
                 self._behind |= {row.shard} if row.role in BEHIND else set()
                 is_resting = row.role == "no datastore" and now.state == "STANDBY"  # that has its own event
                 if row.role in ROLES and not is_resting and (not old or old.role != row.role or is_current(old)):
-                    yield ROLES[row.role][0], ROLES[row.role][1].format(row.shard)
+                    kind, text = ROLES[row.role]
+                    is_starting = kind == "partition" and row.shard not in self._joined
+                    yield "election" if is_starting else kind, text.format(row.shard)
         if now.unclean_elections > before.unclean_elections:
             yield "election", "has won an unclean election, so acknowledged writes may be lost"
 

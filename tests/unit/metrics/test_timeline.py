@@ -31,6 +31,12 @@ def test_a_node_that_was_never_reached_and_a_brief_lag_are_no_events():
     assert story(seen(reached=""), seen(reached="", unreached=(Unreached("b"),)), seen("catching up", 1, 20)) == []
 
 
+def test_a_leader_without_a_majority_is_a_partition_only_after_its_first_election():
+    observer = Observer(None)
+    events = [one for role in ("isolated", "follower", "isolated") for one in observer.events("a", seen(role), 0)]
+    assert [one.kind for one in events if "majority" in one.text] == ["election", "partition"]
+
+
 def test_a_sync_has_a_beginning_and_an_end():
     assert story(seen(), seen("full sync", full_syncs=1), seen(full_syncs=1), seen(full_syncs=1)) == [
         "A has begun a full sync", "A is in sync with shard s",
