@@ -21,8 +21,11 @@ def ask(node: Node, *words: str, source: str = "", port: int = SENTINEL_PORT) ->
 
 
 def named_master(node: Node, source: str = "") -> str | None:
-    """Return the host that this node names as the master."""
-    address = ask(node, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE, source=source)
+    """Return the host that this node names as the master. Without one, the node refuses or closes the connection."""
+    try:
+        address = ask(node, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE, source=source)
+    except ConnectionError:
+        return None
     return address and address[0].decode()
 
 

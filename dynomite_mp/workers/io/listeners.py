@@ -3,6 +3,9 @@
 `client_connections` is a limit for the whole node, and each io worker enforces its share of it. A client over the limit
 gets an error and is closed; a TLS client is closed without a reply. If the process runs out of file descriptors, the
 listeners pause and new connections wait in the backlog.
+
+Invariant: the Sentinel port accepts connections only while this worker can name a master. Every library leaves a
+Sentinel that refuses the connection. Lettuce and Predis take the reply "no master" as final.
 """
 
 import asyncio
@@ -50,6 +53,9 @@ class Listeners:
         self._key = key
         self._index = index
         self._listeners: list[Listener] = []
+        self._sentinel_socket: socket.socket | None = None
+        self._sentinel_listener: Listener | None = None
+        self._has_master = False
         self._reported_s = -math.inf
         self.config = config
 
@@ -59,9 +65,36 @@ class Listeners:
         ports = [(False, False)] * config.has_plain_listener + [(True, False)] * (config.tls_listen is not None)
         ports += [(config.has_sentinel_tls, True)] * (config.sentinel_listen is not None)
         for sock, (uses_tls, is_sentinel) in zip(sockets, ports, strict=True):
-            accept = partial(self._on_client, uses_tls, is_sentinel)
-            self._listeners.append(Listener(self._path, sock, accept, self._on_exhausted))
-            self._tls_listeners += self._listeners[-1:] * uses_tls
+            if is_sentinel and sock.family != socket.AF_UNIX:  # a unix socket cannot listen again after a shutdown
+                self._sentinel_socket = sock
+                self.set_has_master(self._has_master)
+            else:
+                self._accept_clients(sock, uses_tls, is_sentinel)
+
+    def _accept_clients(self, sock: socket.socket, uses_tls: bool, is_sentinel: bool) -> Listener:
+        listener = Listener(self._path, sock, partial(self._on_client, uses_tls, is_sentinel), self._on_exhausted)
+        self._listeners.append(listener)
+        self._tls_listeners += [listener] * uses_tls
+        return listener
+
+    def set_has_master(self, has_master: bool) -> None:
+        """Open or shut the Sentinel port. A socket that is shut down keeps its address, also for the next worker."""
+        self._has_master, sock, listener = has_master, self._sentinel_socket, self._sentinel_listener
+        if sock is None:
+            return
+        if has_master and listener is None:
+            try:
+                sock.listen(self.config.backlog)
+                self._sentinel_listener = self._accept_clients(sock.dup(), self.config.has_sentinel_tls, True)
+            except OSError as failure:
+                log.error("cannot open `sentinel_listen:` (%s); trying again in a second", failure.strerror)
+        if not has_master and listener is not None:
+            listener.close()
+            self._sentinel_listener = None
+            self._listeners.remove(listener)
+            self._tls_listeners = [one for one in self._tls_listeners if one is not listener]
+        if not has_master and sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            sock.shutdown(socket.SHUT_RD)
 
     def open_to_peers(self, sock: socket.socket) -> None:
         self._listeners.append(Listener(self._path, sock, self._on_peer, self._on_exhausted))
@@ -69,9 +102,13 @@ class Listeners:
     def close(self) -> None:
         for listener in self._listeners:
             listener.close()
+        if self._sentinel_socket is not None:
+            self._sentinel_socket.close()
+            self._sentinel_socket = None
 
     def tick(self) -> None:
         """Forget closed connections, and end TLS handshakes that take too long. Time in the queue does not count."""
+        self.set_has_master(self._has_master)
         self._gates = [gate for gate in self._gates if gate.conn.fd >= 0]
         for client, accepted_s in list(self._handshakes.items()):
             tls = client.tls

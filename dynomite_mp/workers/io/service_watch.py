@@ -124,11 +124,15 @@ class Sources:
 
 
 class ServiceWatch:
-    """`on_change` is called when the obstacle, the quorum, the masters or the readers have changed."""
+    """`on_change` is called when the obstacle, the quorum, the masters or the readers have changed.
+
+    `on_masters` is then told whether there is a master.
+    """
 
     def __init__(self, sources: Sources, broadcasts: Broadcasts, slab: SlabWriter, *, is_first: bool) -> None:
         self.outlook = Outlook()
         self.on_change: Callable[[], None] = lambda: None
+        self.on_masters: Callable[[bool], None] = lambda _: None
         self.state = NodeState.NORMAL
         self._sources = sources
         self._broadcasts = broadcasts
@@ -281,6 +285,7 @@ class ServiceWatch:
         before, self.outlook = self.outlook, outlook
         has_changed = _essence(before) != _essence(outlook)
         if has_changed:
+            self.on_masters(bool(outlook.masters))
             self.on_change()
         return has_changed
 

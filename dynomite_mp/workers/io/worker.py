@@ -165,6 +165,7 @@ class IoWorker(Worker):
             has_older_nodes=lambda: any(not link.is_ours for link in self._mesh.links if link.is_up),
         )
         self._watch = ServiceWatch(sources, self._broadcasts, context.port.slab, is_first=context.index == 0)
+        self._watch.on_masters = self._listeners.set_has_master
         self._topology_answer.as_advertised = self._watch.as_advertised
         parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
         is_redis = self.config.data_store is DataStore.REDIS

@@ -27,7 +27,10 @@ def ask_sentinel(host: str, *words: str) -> object:
 
 
 def master_at(host: str) -> str | None:
-    address = ask_sentinel(host, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
+    try:
+        address = ask_sentinel(host, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
+    except ConnectionError:  # a node without a master
+        return None
     return address[0].decode() if isinstance(address, list) else None
 
 

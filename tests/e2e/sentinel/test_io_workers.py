@@ -56,11 +56,11 @@ def test_a_node_whose_first_io_worker_hangs_names_no_master(stage):
     with at_worker(old, 1, SENTINEL_PORT) as sentinel, at_worker(old, 1) as idle:
 
         def named():
-            return sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
+            return fields(sentinel.call("SENTINEL", "MASTERS")[0])["flags"] == "master"
 
         wait_for(named, 60, "a master")
         with paused(old, "io[0]"):
-            wait_for(lambda: named() is None, 60, "no master")
+            wait_for(lambda: not named(), 60, "no master")
             assert "first io worker" in str(sentinel.call("SENTINEL", "CKQUORUM", SERVICE)).lower()
             assert idle.at_eof() and not passes(old, "ready")
         wait_for(lambda: named() and passes(old, "ready"), 60, "the node to serve again")
@@ -71,7 +71,7 @@ def test_an_io_worker_that_knows_nothing_yet_lists_a_master_that_is_down(stage):
 
     def masters():
         """Connections that go to the hanging worker time out."""
-        with contextlib.suppress(OSError), Resp(node.host, SENTINEL_PORT, 0.3) as client:
+        with contextlib.suppress(OSError), Resp(node.host, CLIENT_PORT, 0.3) as client:
             return client.call("SENTINEL", "MASTERS")
 
     with paused(node, "io[0]"):
@@ -81,6 +81,8 @@ def test_an_io_worker_that_knows_nothing_yet_lists_a_master_that_is_down(stage):
         (master,) = map(fields, wait_for(masters, 60, "the new worker"))
     assert master["name"] == SERVICE and master["port"] == str(CLIENT_PORT)
     wait_for(lambda: fields(ask(node, "SENTINEL", "MASTERS")[0])["flags"] == "master", 60, "a master")
+    with at_worker(node, 1, SENTINEL_PORT) as client:  # it has opened its Sentinel port again
+        assert client.call("PING") == b"PONG"
 
 
 def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block):

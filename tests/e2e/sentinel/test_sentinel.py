@@ -9,7 +9,7 @@ from redis.sentinel import Sentinel
 from tests.kit.certificates import Authority
 from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
-from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports
+from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
 from tests.kit.tls import TLS_PORT
 
 PASSWORD = "for-data"
@@ -121,7 +121,7 @@ def test_tls_with_a_separate_password(nodes, tmp_path):
     node.conf |= ca.settings("node", node.host) | {"tls_listen": f"{node.host}:{TLS_PORT}"}
     open_sentinel_ports([node])
     node.start(wait=False)
-    wait_for(lambda: node.states() == {"running"}, 60, "the node to run")
+    wait_for(lambda: node.states() == {"running"} and passes(node, "ready"), 60, "the node to serve")
     tls = {"ssl": True, "ssl_ca_certs": str(ca.file)}
     for wrong in (None, PASSWORD):
         client = redis.Redis(node.host, SENTINEL_PORT, password=wrong, retry=None, **tls)

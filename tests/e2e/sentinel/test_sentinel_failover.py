@@ -102,7 +102,8 @@ def test_a_partitioned_node_sends_its_sentinel_clients_and_refused_clients_away(
     seeker, stranger = block.take(), block.take()
     assert named_master(witness, seeker) == old.host
     found, idle, plain = (Resp(old.host, CLIENT_PORT, 60, source) for source in (seeker, seeker, stranger))
-    with found, idle, plain:
+    with found, idle, plain, Resp(old.host, SENTINEL_PORT, 60) as sentinel:
+        assert sentinel.call("PING") == b"PONG"
         assert found.call("PING") == idle.call("PING") == plain.call("PING") == b"PONG"
         with Resp(witness.host, CLIENT_PORT, 60, stranger) as barrier:  # broadcasts keep their order
             barrier.call("PUBLISH", "barrier", "")
@@ -110,10 +111,13 @@ def test_a_partitioned_node_sends_its_sentinel_clients_and_refused_clients_away(
             with pytest.raises(ConnectionError):
                 pytest.fail(f"a Sentinel client has got the reply {found.call('INCR', 'n')!r}")
             assert idle.at_eof()
-            assert named_master(old) is None
-            assert "s_down" in fields(ask(old, "SENTINEL", "MASTERS")[0])["flags"]
-            assert "ask another Sentinel" in str(ask(old, "SENTINEL", "MASTER", SERVICE))
-            assert "NOQUORUM" in str(ask(old, "SENTINEL", "CKQUORUM", SERVICE))
+            assert "s_down" in fields(sentinel.call("SENTINEL", "MASTERS")[0])["flags"]
+            assert "ask another Sentinel" in str(sentinel.call("SENTINEL", "MASTER", SERVICE))
+            assert "NOQUORUM" in str(sentinel.call("SENTINEL", "CKQUORUM", SERVICE))
+            sentinel.send("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)
+            assert sentinel.at_eof(), "Predis would take a null reply as final"
+            with pytest.raises(ConnectionRefusedError):  # only that sends Lettuce to the next Sentinel
+                Resp(old.host, SENTINEL_PORT, 60)
             assert not passes(old, "ready") and not passes(old, "synced") and passes(old, "live")
             assert plain.call("PING") == b"PONG"
             assert isinstance(plain.call("INCR", "n"), hiredis.ReplyError)
@@ -128,7 +132,9 @@ def test_a_new_host_is_not_sent_to_a_node_that_has_just_been_partitioned(stage, 
     """That node would never learn that the host uses Sentinel, and would keep its connections."""
     old, witness, _ = master_first(stage)
     with Resp(witness.host, SENTINEL_PORT, 60, block.take()) as client, fault(stage, "partition", old):
-        named = client.call("SENTINEL", *words)
+        named = None
+        with contextlib.suppress(ConnectionError):  # the witness has no master either
+            named = client.call("SENTINEL", *words)
         assert named is None or old.host.encode() not in (named if len(words) > 1 else named[0])
 
 

@@ -8,6 +8,7 @@ Invariants:
 - a reply names a node only after that node knows the client's host, because a partition may keep it from learning it;
 - events go out in order and in batches, because this worker must keep answering the other nodes during a failover;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
+- its Sentinel port then refuses connections (workers.io.listeners), and closes those that ask for the address;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
@@ -272,6 +273,9 @@ class Sentinel:
         if verb == b"master" and self.master_of(session, outlook) is None:
             return error_line("no_master")  # node-redis asks the next Sentinel only after an error
         reply = self._with_name[verb](session, outlook, name)
+        if reply is None and session.is_at_sentinel:  # Predis keeps its connection, and takes null as final
+            session.close()
+            return b""
         return no_array(session.protocol) if reply is None else encode_reply(reply, session.protocol)
 
     def _uninformed(self, session: Session, outlook: Outlook, verb: bytes) -> list[Peer]:
