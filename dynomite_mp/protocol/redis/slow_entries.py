@@ -4,15 +4,17 @@ Only a datastore knows how long a command ran, but it gets the command from a no
 coordinator knows the client, but it cannot tell a slow request from those that waited behind it.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.redis import script_notes, script_rights, transactions
+from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.databases import unaddressed
 from dynomite_mp.protocol.redis.function_scripts import function_of
 from dynomite_mp.protocol.redis.shown_words import shortened
 
 SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro"})
+WRITES: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "write")
 CLOCKS_S: Final = 2.0  # a datastore logs whole seconds, by the clock of its own machine
 
 
@@ -37,8 +39,8 @@ class Late(NamedTuple):
     name: bytes
 
 
-def commands_in(asked: bytes, last_command: str) -> Iterator[list[bytes]]:
-    """Return a request's commands as the client has sent them. `last_command` is the name of the client's last one."""
+def commands_in(asked: bytes, script_calls: Mapping[int, list[bytes]]) -> Iterator[list[bytes]]:
+    """Return a request's commands as the client has sent them. `script_calls` are those of the client's session."""
     words = transactions.words_of(unaddressed(asked)[1])
     commands: Iterable[list[bytes]] = [words]
     if words[0].lower() == b"dyno:unit":
@@ -46,13 +48,27 @@ def commands_in(asked: bytes, last_command: str) -> Iterator[list[bytes]]:
         requests = [] if how in (transactions.WATCH, transactions.UNWATCH) else requests
         commands = (transactions.words_of(script_rights.opened(one)[1]) for one in requests)
     for command in commands:
+        shown = shortened(command)
         if len(command) > 1 and command[0].lower() in (b"eval", b"eval_ro"):
-            suffix = command[0][4:]
-            if function := function_of(command[1]):
-                command[:2] = b"FCALL" + suffix, function
-            elif last_command.startswith("evalsha"):
-                command[:2] = b"EVALSHA" + suffix, script_notes.name_of(command[1])
-        yield shortened(command)
+            if hash(command[1]) in script_calls:
+                shown[:2] = script_calls[hash(command[1])]
+            elif function := function_of(command[1]):
+                shown[:2] = b"FCALL" + command[0][4:], function
+        yield shown
+
+
+def without_effects(log: Iterable[Logged], following: Sequence[tuple[float, float]]) -> list[Logged]:
+    """Remove the writes that a datastore got as a follower. `following` has the periods in which its node led no shard.
+
+    Clients' writes run at the leader. A follower may get one as another command, such as SREM for SPOP.
+    """
+
+    def is_effect(entry: Logged) -> bool:
+        names = {b"|".join(entry.words[:count]).lower() for count in (1, 2)}
+        is_inside = any(begin_s <= entry.at_s and entry.at_s + 1 <= end_s for begin_s, end_s in following)
+        return is_inside and not names.isdisjoint(WRITES)
+
+    return [entry for entry in log if not is_effect(entry)]
 
 
 def matches(logged: Sequence[Logged], late: Sequence[Late]) -> list[Late | None]:

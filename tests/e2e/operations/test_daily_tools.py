@@ -84,6 +84,43 @@ def test_the_slow_log_of_any_node_has_the_command_and_its_client(stage):
     wait_for(lambda: not scripts_at(first), 30, "the logs of all nodes to be reset")
 
 
+def test_the_slow_log_has_the_clients_words_for_a_script_in_a_pipeline_or_transaction(stage):
+    node, guarded = stage.cluster.nodes[0], SLOW + b" if ARGV[1] then redis.call('keys', '*') end"
+    key = b"piped"
+    with node.connect(30) as client:
+        plain, other = (client.call("SCRIPT", "LOAD", text) for text in (SLOW, guarded))
+        assert client.call("SLOWLOG", "RESET") == b"OK"
+        sent = [(b"EVALSHA", plain, b"1", key), (b"EVALSHA", other, b"1", key), (b"EVALSHA", plain, b"1", key, b"x")]
+        many(client, [*sent[:2], ("GET", key), ("MULTI",), sent[2], ("EXEC",)])
+
+    def scripts():
+        return sorted(tuple(entry[3]) for entry in node.call("SLOWLOG", "GET", -1) if entry[3][0].startswith(b"EVAL"))
+
+    wait_for(lambda: scripts() == sorted(sent), 30, "the scripts")
+
+
+def test_the_slow_log_leaves_out_the_writes_that_followers_apply(stage):
+    """With a threshold of one microsecond, the followers' SREM is slow too."""
+    node = stage.cluster.nodes[0]
+
+    def names_after_a_pop():
+        with node.connect(30) as client:
+            many(client, [("SELECT", 1), ("SADD", "set", *range(500)), ("WAIT", 2, 10_000), ("SLOWLOG", "RESET")])
+            many(client, [("SPOP", "set", 400), ("WAIT", 2, 10_000)])
+            return {entry[3][0].upper() for entry in client.call("SLOWLOG", "GET", -1)} & {b"SPOP", b"SREM"}
+
+    def set_threshold(threshold_us):
+        for one in stage.cluster.nodes:
+            with one.store() as store:
+                assert store.call("CONFIG", "SET", "slowlog-log-slower-than", threshold_us) == b"OK"
+
+    set_threshold(1)
+    try:
+        wait_for(lambda: names_after_a_pop() == {b"SPOP"}, 30, "only the client's command", poll_s=0.3)
+    finally:
+        set_threshold(50_000)
+
+
 def test_two_shards_have_half_of_the_slots_each(stage):
     (datacenter,) = document(stage.cluster.nodes[0], "/health/cluster")["datacenters"]
     assert [shard["share"] for shard in datacenter["shards"]] == [0.5, 0.5]

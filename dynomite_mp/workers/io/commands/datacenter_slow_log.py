@@ -15,7 +15,6 @@ from typing import Any, Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis import slow_entries
-from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.slow_entries import Late, Logged
 from dynomite_mp.workers.io.commands.context import CommandContext
@@ -74,9 +73,8 @@ class DatacenterSlowLog:
 
     def _note_late(self, asked: bytes, source: object, took_ns: int) -> None:
         session = self._context.conversations.session_behind(source)
-        last = session.conn.last_command if session and session.conn else 0
         sender = (session.address.encode(), session.name) if session else (b"", b"")
-        commands = slow_entries.commands_in(asked, COMMANDS[last - 1].name if last else "")
+        commands = slow_entries.commands_in(asked, session.script_calls if session else {})
         for words in itertools.islice(commands, COMMANDS_MOST):
             self._late.append(Late(time.time(), took_ns // 1000, words, *sender))
 

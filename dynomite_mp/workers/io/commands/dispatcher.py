@@ -85,7 +85,7 @@ class Dispatcher:
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
         self._tracked = TrackedClients(context, sessions, store)
-        self._slow = SlowLog(context, path.log, self._follow)
+        self._slow = SlowLog(context, path.log, watch, self._follow)
         self._administration = Administration(context, self._events, store, self._configured)
         self._cluster = ClusterCommands(context, sessions, watch, data_dir)
         self._outside = Outside(context, self._cluster, self._blocked)

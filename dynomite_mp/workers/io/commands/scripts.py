@@ -4,6 +4,8 @@
 
 Texts are kept in memory, as in Redis, and the least recently used are evicted. execution.py finds out what a script has
 written.
+
+Invariant: if a client's words are replaced, its session keeps them, so that SLOWLOG can show them.
 """
 
 from collections import OrderedDict
@@ -23,6 +25,7 @@ from dynomite_mp.protocol.redis.script_guard import (
     needs_guard,
 )
 from dynomite_mp.protocol.redis.script_notes import name_of, says_no_writes
+from dynomite_mp.protocol.redis.shown_words import shortened
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -30,6 +33,7 @@ from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # overhead per script, in addition to its text
+CALLS_MOST: Final = 64  # different scripts of one session
 NO_SCRIPT: Final = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 
@@ -77,9 +81,20 @@ class Scripts:
         words = await self.with_text(words)
         return words[0].lower() == b"eval" and says_no_writes(words[1])
 
-    def for_transaction(self, session: Session, words: list[bytes], database: int) -> bytes:
-        """Return the request for a script in a transaction, or an error."""
-        return self._with_rights(session, self._guarded(words, database))
+    def for_transaction(self, session: Session, sent: list[bytes], words: list[bytes], database: int) -> bytes:
+        """Return the request for a script in a transaction, or an error. `words` are `sent` with the script's text."""
+        return self._with_rights(session, self._replacing(session, sent, words, database))
+
+    def _replacing(self, session: Session, sent: list[bytes], words: list[bytes], database: int) -> list[bytes]:
+        """Return the words to send on in place of the client's."""
+        words, calls = self._guarded(words, database), session.script_calls
+        if calls:
+            calls.pop(hash(words[1]), None)
+        if words is not sent:
+            calls[hash(words[1])] = shortened(sent[:2])
+            if len(calls) > CALLS_MOST:
+                del calls[next(iter(calls))]
+        return words
 
     def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
         """Add the guard (protocol.redis.script_guard) to a script or function that needs it. Otherwise return
@@ -143,13 +158,13 @@ class Scripts:
 
     def _by_text(self, session: Session, words: list[bytes]) -> Verdict:
         self.keep(words[1])
-        checked = self._guarded(words, session.database)
+        checked = self._replacing(session, words, words, session.database)
         return self._run(session, checked) or (None if checked is words else Instead(request(*checked)))
 
     def _call(self, session: Session, words: list[bytes]) -> Verdict:
         if not self._functions.is_known:
             return Later(self._find_and_run(session, words))
-        words = self._guarded(self._functions.as_script(words), session.database)
+        words = self._replacing(session, words, self._functions.as_script(words), session.database)
         return self._run(session, words) or Instead(request(*words))
 
     def _by_name(self, session: Session, words: list[bytes]) -> Verdict:
@@ -157,11 +172,12 @@ class Scripts:
         if name not in self._texts:
             return Later(self._find_and_run(session, words))
         self._texts.move_to_end(name)
-        words = self._guarded([WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]], session.database)
+        whole = [WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]]
+        words = self._replacing(session, words, whole, session.database)
         return self._run(session, words) or Instead(request(*words))
 
     async def _find_and_run(self, session: Session, words: list[bytes]) -> bytes:
-        words = self._guarded(await self.with_text(words), session.database)
+        words = self._replacing(session, words, await self.with_text(words), session.database)
         later = self._run(session, words)
         return await (later.task if later else self._context.ask(session, *words))
 

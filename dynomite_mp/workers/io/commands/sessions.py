@@ -87,6 +87,8 @@ class Session:
     """How many of the next requests get no reply (CLIENT REPLY)."""
     subscriptions: dict[str, dict[bytes, None]] = field(default_factory=dict)
     """Names by kind: "" for channels, "p" for patterns, "s" for shard channels. Empty kinds are removed."""
+    script_calls: dict[int, list[bytes]] = field(default_factory=dict)
+    """The client's first two words for its recent scripts, by the hash of the text that was sent on. For SLOWLOG."""
 
     @property
     def is_attended(self) -> bool:

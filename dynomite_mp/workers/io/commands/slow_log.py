@@ -12,6 +12,7 @@ logging.
 """
 
 import itertools
+import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -29,11 +30,13 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, La
 from dynomite_mp.workers.io.commands.datacenter_slow_log import DatacenterSlowLog
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.log_path import LogPath
+from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
 STANDSTILL_S: Final = 0.04  # a shorter stall is never noticed
 WAITED_MOST: Final = 16_384
 ENTRIES_MOST: Final = 128  # of each datastore
+PERIODS_MOST: Final = 1024
 SHOWN: Final = 10  # unless the client says how many
 
 Sender = tuple[bytes, bytes]
@@ -47,10 +50,16 @@ Entry = list[Any]
 class SlowLog:
     """The slow log of one io worker. `follow` is called when `logs_all` has changed."""
 
-    def __init__(self, context: CommandContext, log_path: LogPath, follow: Callable[[], None]) -> None:
+    def __init__(
+        self, context: CommandContext, log_path: LogPath, watch: ServiceWatch, follow: Callable[[], None]
+    ) -> None:
         self.logs_all = False
         self._context = context
         self._follow = follow
+        self._watch = watch
+        self._leaders: list[tuple[str, int]] = []  # of this node's shards, with their epochs; empty if it leads one
+        self._leaders_seen_s = 0.0
+        self._following: deque[tuple[float, float]] = deque(maxlen=PERIODS_MOST)  # the last one may have no end
         self._slow_s = 0.0
         self._waited: deque[tuple[int, float, Sender]] = deque(maxlen=WAITED_MOST)  # hash of the arguments, time
         self._entries: deque[Entry] = deque(maxlen=128)
@@ -68,6 +77,18 @@ class SlowLog:
 
     def tick(self) -> None:
         self._datacenter.tick()
+        self._note_role()
+
+    def _note_role(self) -> None:
+        """Record when this node only follows. If the epochs are the same at two times, it has not led in between."""
+        outlook, now_s = self._watch.outlook, time.time()
+        leaders = [(shard.leader, shard.epoch) for shard in outlook.shards]
+        leaders = [] if any(leader == outlook.me for leader, _ in leaders) else leaders
+        if self._leaders and leaders != self._leaders:
+            self._following[-1] = self._following[-1][0], self._leaders_seen_s
+        if leaders and leaders != self._leaders:
+            self._following.append((now_s, math.inf))
+        self._leaders, self._leaders_seen_s = leaders, now_s
 
     def on_new_datastore(self) -> None:
         if self._context.conversations.is_logged:
@@ -171,7 +192,10 @@ class SlowLog:
     async def _read_datastore(self, *, with_own: bool = False) -> list[slow_entries.Logged]:
         reply = await self._context.send(None, request(b"SLOWLOG", b"GET", ENTRIES_MOST))
         found = [] if is_error(reply) else await self._all(reply)
-        return [_parsed(entry) for entry in found[: None if with_own or is_error(reply) else len(elements_of(reply))]]
+        count = 0 if is_error(reply) else len(elements_of(reply))
+        self._note_role()
+        of_datastore = slow_entries.without_effects(map(_parsed, found[:count]), self._following)
+        return of_datastore + list(map(_parsed, found[count:] if with_own else ()))
 
     async def _of_datacenter(self) -> list[slow_entries.Logged]:
         return await self._datacenter.entries(await self._read_datastore(with_own=True))

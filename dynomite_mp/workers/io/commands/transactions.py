@@ -219,7 +219,7 @@ class Transactions:
             asked = request(*(whole := await self._scripts.with_text(words)))
             names = self._names_of(row, asked, database)
             if row.resp3_shape == "script" and is_error(
-                asked := self._scripts.for_transaction(session, whole, database)
+                asked := self._scripts.for_transaction(session, words, whole, database)
             ):
                 return asked
             if names is None:
