@@ -15,7 +15,7 @@ from setproctitle import setproctitle
 from dynomite_mp import log
 from dynomite_mp.datastore.engines import DAMAGED_EXIT_CODE, DiskOptions
 from dynomite_mp.disk import free_space
-from dynomite_mp.disk.data_set import BOOT_ID, DataSet
+from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.layout import Damaged
 from dynomite_mp.disk.server import Server
 from dynomite_mp.errors import DynomiteError
@@ -35,7 +35,7 @@ def open_data_set(options: DiskOptions) -> DataSet:
     """
     was_full = free_space.spare_bytes(options.directory) < 0
     try:
-        return DataSet(options, BOOT_ID.read_text())
+        return DataSet(options)
     except Exception as problem:  # each engine has its own errors
         # Berkeley DB reports a recovery that has run out of space as "fatal error, run database recovery".
         may_need_space = was_full and not isinstance(problem, DynomiteError)

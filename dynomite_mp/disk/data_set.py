@@ -2,7 +2,7 @@
 
     engine's state   journal                             the data set
     none             none, or a later segment            is new; a node without replicas refuses it if it has a journal
-    of segment N     from N on                           is complete, unless the machine failed before a sync
+    of segment N     from N on                           is complete, unless the machine or disk failed before a sync
     of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
     N, a part of M   ends before M                       is the same, and has no valid position (stored_positions.py)
 
@@ -18,10 +18,9 @@ import os
 import secrets
 import shutil
 import time
-from pathlib import Path
 from typing import Final
 
-from dynomite_mp import checked_files
+from dynomite_mp import checked_files, page_cache
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import damaged_keys, free_space, journal, layout, stored_positions
 from dynomite_mp.disk.checked_engine import CheckedEngine
@@ -37,19 +36,17 @@ from dynomite_mp.protocol.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.disk")
 
-BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 COUNTED_AT_ONCE: Final = 256
 
 
 class DataSet:
     """Owns the engine, records, journal and helper Valkey, and has the operations that involve several of them."""
 
-    def __init__(self, options: DiskOptions, boot: str) -> None:
+    def __init__(self, options: DiskOptions) -> None:
         self.options = options
         self.engine = CheckedEngine(options)
         shutil.rmtree(options.directory / "workbench", ignore_errors=True)  # of release 0.2; it held no data
         self._has_new_identity = False
-        self._boot = boot
         replay = self._start_from_engine()
         dropped = damaged_keys.drop_rows(self.engine, self.state) if options.drops_damaged_keys else []
         (begun,) = self.engine.get([layout.BEGUN_ROW])
@@ -61,19 +58,22 @@ class DataSet:
         if dropped:
             damaged_keys.settle(self.engine, self.records, self.state, dropped)
             self._is_another("damaged keys were dropped")
-        if self.state.boot not in ("", boot):
-            self._is_another("the machine has failed, and the last writes may be lost")
+        if self._has_lost_page_cache():
+            self._is_another("the machine or its disk has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
         self.bench, self.versions = _workbench(options, functions, replay)
         limit = ValueLimit(self.bench, options.value_bytes_max)
         self.loans = Loans(self.records, self.bench, self.versions, replay.loans, limit)
-        self.state.boot = boot if options.sync_ms else ""
+        self.state.boot = page_cache.identity(options.directory).decode() if options.sync_ms else ""
         self.records.now_ms = int(time.time() * 1000)
         self.settle()
         self.journal = Journal(options.directory, *place, options.sync_ms)  # only now is damage cut off
         if not self.journal.write(self.records.take_notes()) and self._has_new_identity:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self.journal.sync()
+
+    def _has_lost_page_cache(self) -> bool:
+        return bool(self.state.boot) and page_cache.has_ended(self.state.boot.encode(), self.options.directory)
 
     def _start_from_engine(self) -> Replay:
         self.state = self._stored_state()
@@ -107,7 +107,7 @@ class DataSet:
             number, end = number + 1, self._replay_segment(number + 1, replay)
         for later in (other for other in journal.segments_in(directory) if other > number):
             path, why = journal.segment_path(directory, later), f"segment {number} of the journal lacks its end"
-            if self.state.boot in ("", self._boot):  # otherwise that end was not synced yet
+            if not self._has_lost_page_cache():  # otherwise that end was not synced yet
                 self._refuse_if_alone(why, f"move {path} away")
             self._is_another(f"{why}, so {path} is moved to {checked_files.move_away(path, directory.parent)}")
         return number, end

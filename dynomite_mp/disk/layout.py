@@ -87,7 +87,7 @@ class State:
     segment: int = 1
     """The number of the journal segment that this state belongs to."""
     boot: str = ""
-    """The machine's boot id while the journal may have unsynced parts, and otherwise empty."""
+    """The page cache's identity while the journal may have unsynced parts, and otherwise empty."""
     spaces: list[int] = field(default_factory=lambda: list(range(1, DATABASES + 1)))
     tallies: list[list[int]] = field(default_factory=lambda: [[0] * 4 for _ in range(DATABASES)])
     """Per database: keys, expiring keys, the sum of their expiries in seconds, and hashes with expiring fields."""

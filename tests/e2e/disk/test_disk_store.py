@@ -102,6 +102,22 @@ def test_the_identity_changes_exactly_when_writes_may_be_lost(store):
     assert has_changed(signal.SIGTERM, lambda: shutil.rmtree(store.directory / "lmdb")) and store.call("DBSIZE") == 0
 
 
+def test_the_identity_changes_when_a_failed_disk_is_mounted_again(store, tmp_path):
+    sysfs, number = tmp_path / "sys", store.directory.stat().st_dev
+    (sysfs / "dev/block").mkdir(parents=True)
+    (sysfs / f"dev/block/{os.major(number)}:{os.minor(number)}").symlink_to("../../devices/sdb1")
+    (mount := sysfs / "fs/ext4/sdb1").mkdir(parents=True)
+    store.preamble = f"import dynomite_mp.page_cache as c; c.SYSFS = c.Path({str(sysfs)!r}); "
+    store.end()
+    before = store.start().figure("run_id")
+    store.end(signal.SIGKILL)
+    assert store.start().figure("run_id") == before
+    store.end(signal.SIGKILL)
+    mount.rename(tmp_path / "earlier")
+    mount.mkdir()
+    assert store.start().figure("run_id") != before
+
+
 def test_a_scan_finds_every_key_wherever_it_is_and_while_it_moves(store):
     keys = {b"%d" % number for number in range(3000)}
     with store.connect() as client:

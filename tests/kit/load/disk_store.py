@@ -25,7 +25,9 @@ from tests.kit.load.bare_store import Child
 from tests.kit.nodes import REPO, Node, Resp, wait_for
 
 SYSTEM_PATH = f"{os.environ['PATH']}:/usr/sbin"
-WITH_BOOT = "import dynomite_mp.disk.__main__ as m, sys; m.BOOT_ID = m.Path(sys.argv[2]); m.main()"
+WITH_BOOT = (
+    "import dynomite_mp.disk.__main__ as m, dynomite_mp.page_cache as c, sys; c.BOOT_ID = m.Path(sys.argv[2]); m.main()"
+)
 
 
 def lacks(engine: str) -> str:
