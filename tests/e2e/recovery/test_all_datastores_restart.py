@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
+from typing import Any
 
 import hiredis
 import pytest
@@ -20,7 +21,7 @@ def cluster() -> Iterator[Cluster]:
         yield running
 
 
-def stored(node: Node, *words: str) -> object:
+def stored(node: Node, *words: str) -> Any:
     with node.store() as store:
         return store.call(*words)
 
@@ -74,6 +75,24 @@ def test_a_node_that_missed_changes_of_libraries_gets_them_after_all_nodes_resta
         node.stop()
     cluster.start()
     wait_for(lambda: all(codes(node) == {code("kept", 10)} for node in cluster.nodes), 30, "the last changes")
+    cluster.wait_leading()
+
+
+def test_a_node_that_was_away_gets_a_function_that_has_moved_to_another_library(cluster: Cluster) -> None:
+    def load(library: str) -> None:
+        code = f"#!lua name={library}\nredis.register_function('moved', function() return '{library}' end)"
+        wait_for(lambda: first.call("FUNCTION", "LOAD", "REPLACE", code) == library.encode(), 30, library)
+
+    first, _, last = cluster.nodes
+    load("old")
+    wait_for(lambda: stored(last, "FCALL", "moved", "0") == b"old", 30, "the old library")
+    last.stop()
+    assert first.call("FUNCTION", "DELETE", "old") == b"OK"
+    load("new")
+    last.start()
+    wait_for(lambda: stored(last, "FCALL", "moved", "0") == b"new", 30, "the new library")
+    assert first.call("FUNCTION", "DELETE", "new") == b"OK"
+    wait_for(lambda: not any(b"new" in one for node in cluster.nodes for one in stored(node, "FUNCTION", "LIST")), 30)
     cluster.wait_leading()
 
 

@@ -29,6 +29,7 @@ class Functions:
         self._libraries = ClusterValues(context, "libraries", self._load, data_dir and data_dir / LIBRARIES_FILE)
         self._turn = asyncio.Lock()
         self._unloaded = set(self._libraries.names)  # libraries whose last change the datastore may have missed
+        self._refused: set[bytes] = set()  # another library may have their functions until its own change arrives
         self._has_looked = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
@@ -123,7 +124,10 @@ class Functions:
             self._context.broadcasts.ask(OWN_NODE, "other_functions")
             if fate(answer.result()) & Fate.OPEN:
                 self._unloaded.add(name)
-            elif code and is_error(answer.result()):
+            elif not is_error(answer.result()):
+                self._unloaded, self._refused = self._unloaded | self._refused - {name}, set()
+            elif code:
+                self._refused.add(name)
                 log.error("the datastore does not take the library %r: %r", name, answer.result())
 
         words = (b"LOAD", b"REPLACE", code) if code else (b"DELETE", name)
