@@ -14,7 +14,7 @@ from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.leader import Leader
-from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -67,7 +67,7 @@ def lacks_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) 
     """Return whether a key that is dirty since a committed entry should still exist, as far as the log tells."""
     deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit}
     if ALL_KEYS in deadlines:
-        return False  # the record has not kept which keys those are, and most have merely expired
+        return (yield from _lacks_renewed_keys(copy, commit, commands, now_ms))
     deadlines = {key: deadline for key, deadline in deadlines.items() if not key.startswith(RESERVED)}
     for page in copy.log.pages(copy.clean) if deadlines else ():
         for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
@@ -77,3 +77,27 @@ def lacks_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) 
                     deadlines |= dict.fromkeys(deadlines.keys() & keys, deadline)
         yield from copy.datastore.pause()
     return any(not 0 < deadline <= now_ms for deadline in deadlines.values())
+
+
+def _lacks_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
+    """The record has not kept which keys are dirty. A key must still exist if its last write has set a later deadline
+    or removed one. Any other write may have deleted it."""
+    if copy.datastore.evicts:
+        return False
+    renewed: set[bytes] = set()
+    for page in copy.log.pages(copy.clean):
+        for entry in page:
+            for _, _, keys, command, _, deadline in (write for one in entry.operations for write in one[4]):
+                is_renewal = deadline > now_ms or (not deadline and command and commands.sets_deadline(command))
+                if not keys:
+                    renewed.clear()
+                elif is_renewal and entry.seq <= commit:
+                    renewed.update(keys)
+                else:
+                    renewed.difference_update(keys)
+        yield from copy.datastore.pause()
+    listed = sorted(renewed)
+    for at in range(0, len(listed), PAGE_KEYS):
+        if (yield from copy.datastore.missing(listed[at : at + PAGE_KEYS])):
+            return True
+    return False

@@ -202,7 +202,9 @@ class EntryLog:
                 for _, _, timestamp, _, writes, _ in entry.operations:
                     change = Change(entry.seq, timestamp)
                     rows |= {key: change for write in writes for key in write[2] or (ALL_KEYS,)}
-            changes.add(page[-1].seq, self._with_marks(page, rows) if page[-1].clock else rows)
+            span, rows = changes.span, self._with_marks(page, rows) if page[-1].clock else rows
+            if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
+                changes.add(page[-1].seq, rows)
         return changes.span[1] >= until
 
     def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:

@@ -334,7 +334,7 @@ class Merge:
         if self.is_complete:
             return False
         log = self._copy.log
+        changes = log.changes.get([key, ALL_KEYS]).values()  # first, because damage to the table raises `known_after`
         if log.known_after > self._since and 0 < timestamp < self._oldest_us:
             return True
-        changes = log.changes.get([key, ALL_KEYS]).values()
         return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes)

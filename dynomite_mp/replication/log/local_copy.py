@@ -46,6 +46,7 @@ DIRTY_KEYS_STORED: Final = 1000
 PUT_BYTES: Final = 8 << 20  # of one message; the io worker copies it in one turn
 TRANSACTION_BYTES_MOST: Final = 768 << 20  # Redis closes a connection that has queued 1 GiB
 PAGE_KEYS: Final = 1000
+CLOCK_NOTE_MS: Final = 1000  # each note is synced
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
@@ -238,6 +239,12 @@ class LocalCopy:
         """The ballot keeps this for good, because a datastore can keep its early expiries and lose any later record."""
         self.promise(clock_ms=max(self.ballot.clock_ms + 1, highest_ms))
 
+    def note_unstored_clock(self, reading_ms: int) -> None:
+        """A replica whose disk is full stores neither a record nor a ballot. Its datastore still expires keys, and the
+        last block of its file has room for that. Raise OSError."""
+        if reading_ms > self._disk.noted_clock_ms + CLOCK_NOTE_MS:
+            self._disk.note_clock(reading_ms)
+
     def origins_with(self, deltas: Iterable[dict[int, int]]) -> dict[int, int]:
         origins = dict(self.origins)
         for delta in deltas:
@@ -251,6 +258,9 @@ class LocalCopy:
     def open(self, latest_ms: int) -> Job[None]:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
         than `latest_ms`."""
+        if noted_ms := self._disk.noted_clock_ms:  # the clock may have jumped while the disk was full
+            self.note_jump(noted_ms)
+            self._disk.note_clock(0)
         stored = yield from self.datastore.open()
         record = record_in(stored)
         if record is not None and isinstance(stored, JournalledRecord):

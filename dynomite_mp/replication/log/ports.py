@@ -130,6 +130,13 @@ class Disk(Protocol):
     def claim(self) -> None:
         """Mark the files as this replica's own."""
 
+    @property
+    def noted_clock_ms(self) -> int:
+        """The last argument of `note_clock`, also from an earlier process; 0: none."""
+
+    def note_clock(self, reading_ms: int) -> None:
+        """Store this number without using any space, so that it works on a full disk."""
+
     def records(self, name: str) -> Records: ...
     def changes(self) -> Changes: ...
     def scratch(self) -> Scratch: ...

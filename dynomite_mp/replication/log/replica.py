@@ -257,6 +257,8 @@ class Replica:
         self._set_role(None)
         self._set_readable(False)
         self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+        with suppress(OSError):  # a disk that refuses even this does not take the datastore's expiries either
+            self.copy.note_unstored_clock(max(self._env.wall_ms(), self._env.stepped_back_from_ms))
         with suppress(OSError):  # it is reported already
             self.copy.log.make_room(self.copy.commit + 1, self._env.limits.log_bytes)
 

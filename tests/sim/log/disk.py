@@ -98,6 +98,7 @@ class MemoryDisk:
         self.logs, self.files, self.synced = {}, {}, {}
         self.table = MemoryChanges()
         self.is_copy = False
+        self.noted_clock_ms = 0
         self._room_bytes = None
 
     def fill(self, room_bytes):
@@ -108,6 +109,9 @@ class MemoryDisk:
 
     def claim(self):
         self.is_copy = False
+
+    def note_clock(self, reading_ms):
+        self.noted_clock_ms = reading_ms
 
     def records(self, name):
         return self.logs.setdefault(name, MemoryRecords()).reopened()

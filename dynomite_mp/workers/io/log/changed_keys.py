@@ -3,6 +3,9 @@ another replica or datacenter gets the changed keys.
 
 The table only saves work. So it is never synced, and it is deleted after a power failure or when a row fails its
 checksum. A replica that would have needed it then gets a full sync.
+
+Invariant: a read finds every row that was added, or it finds the damage. SQLite has no checksums for the structure of
+its pages, where one wrong bit hides rows. So each row names the following key, and thus proves that none is between.
 """
 
 import errno
@@ -10,6 +13,7 @@ import logging
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,10 +26,17 @@ SCHEMA: Final = """
 PRAGMA synchronous = OFF;
 PRAGMA journal_mode = TRUNCATE;
 CREATE TABLE IF NOT EXISTS changes (
-    key BLOB PRIMARY KEY, seq INTEGER, timestamp INTEGER, marks BLOB, sum INTEGER
+    key BLOB PRIMARY KEY, following BLOB, seq INTEGER, timestamp INTEGER, marks BLOB, sum INTEGER
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS span (id INTEGER PRIMARY KEY, after INTEGER, through INTEGER, sum INTEGER);
 """
+HEAD: Final = 0
+"""The key of the first row. SQLite sorts a number before any bytes."""
+SELECT: Final = "SELECT key, following, seq, timestamp, marks, sum FROM changes"
+STORE: Final = "INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?, ?)"
+
+Row = tuple[Any, ...]
+"""The key, the following key or None, and the fields of a Change."""
 
 
 class ChangedKeysFile:
@@ -48,9 +59,12 @@ class ChangedKeysFile:
 
     def _open(self) -> sqlite3.Connection:
         if self._connection is None:
+            is_new = not self._path.exists()
             self._path.touch(0o600)
             self._connection = sqlite3.connect(self._path)
             self._connection.executescript(SCHEMA)
+            if is_new:
+                self._connection.execute(STORE, _summed(HEAD, None, *Change(0, 0)))
         return self._connection
 
     @contextmanager
@@ -65,8 +79,7 @@ class ChangedKeysFile:
 
     def add(self, through: int, rows: Mapping[bytes, Change]) -> None:
         with self._checked(), self._open() as connection:
-            summed = (_summed(key, *change) for key, change in rows.items())
-            connection.executemany("INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?)", summed)
+            connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
             connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, self.span[0], through))
             self.span = self.span[0], through
 
@@ -76,19 +89,42 @@ class ChangedKeysFile:
         for path in (self._path, self._path.with_name(f"{self._path.name}-journal")):
             path.unlink(missing_ok=True)
 
+    def _linked(self, changes: Mapping[bytes, Change]) -> list[Row]:
+        """Return the rows of these keys, and those that have a new following key."""
+        rows: list[Row] = []
+        for key in sorted(changes):
+            if not rows or (rows[-1][1] is not None and rows[-1][1] <= key):
+                rows.append(self._at_or_before(key))
+            before, following, *fields = rows.pop()
+            rows += [(before, key, *fields)] if before != key else ()
+            rows.append((key, following, *changes[key]))
+        return rows
+
     def get(self, keys: Iterable[bytes]) -> dict[bytes, Change]:
-        return self._select("SELECT * FROM changes WHERE key = ?", [(key,) for key in keys])
-
-    def page(self, start: bytes, count: int) -> dict[bytes, Change]:
-        return self._select("SELECT * FROM changes WHERE key >= ? ORDER BY key LIMIT ?", [(start, count)])
-
-    def _select(self, query: str, arguments: Iterable[tuple[Any, ...]]) -> dict[bytes, Change]:
-        found = {}
         if self._connection is not None:
             with self._checked():
-                rows = (_verified(row) for own in arguments for row in self._open().execute(query, own))
-                found = {key: Change(*fields) for key, *fields in rows}
-        return found
+                return {key: Change(*row[2:]) for key in keys if (row := self._at_or_before(key))[0] == key}
+        return {}
+
+    def page(self, start: bytes, count: int) -> dict[bytes, Change]:
+        if self._connection is not None:
+            with self._checked():
+                first = self._at_or_before(start)
+                later = self._open().execute(f"{SELECT} WHERE key > ? ORDER BY key LIMIT ?", (start, count))
+                rows = [first, *map(_verified, later)]
+                is_cut = len(rows) <= count and rows[-1][1] is not None
+                if is_cut or any(before[1] != row[0] for before, row in pairwise(rows)):
+                    raise sqlite3.DatabaseError("a row is missing")
+                return {row[0]: Change(*row[2:]) for row in rows[first[0] != start :][:count]}
+        return {}
+
+    def _at_or_before(self, key: bytes) -> Row:
+        """Return the key's row, or the one that proves that it has none."""
+        found = self._open().execute(f"{SELECT} WHERE key <= ? ORDER BY key DESC LIMIT 1", (key,))
+        for row in map(_verified, found.fetchall()):
+            if (row[0] == HEAD or row[0] <= key) and (row[1] is None or key < row[1]):
+                return row
+        raise sqlite3.DatabaseError("a row is missing")
 
     def close(self) -> None:
         if self._connection is not None:

@@ -6,6 +6,7 @@
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/identity             its own inode and birth time, which no copy of it has
     SHARD/datastore            the address of the datastore that the replica has last used
+    SHARD/clock                empty; its modification time is a reading of the clock that a full disk had no room for
     SHARD/changes              see changed_keys
     SHARD/scratch              see scratch; it is unlinked at once
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
@@ -298,6 +299,7 @@ class ShardFiles:
         """A new file at every start tells apart even an earlier copy that was written over the old one."""
         fresh = self._directory / "identity.new"
         try:
+            self.note_clock(self.noted_clock_ms)  # a full disk could not create that file
             with fresh.open("wb") as file:
                 file.write(sealed(_identity_of(fresh)))
                 file.flush()
@@ -305,6 +307,18 @@ class ShardFiles:
             fresh.replace(self._directory / "identity")
         except OSError as failure:  # the old file stays, so a copy is still taken for one
             log.error("%s cannot be written: %s; check the disk of data_dir", fresh, failure.strerror)
+
+    @property
+    def noted_clock_ms(self) -> int:
+        path = self._directory / "clock"
+        return max(path.stat().st_mtime_ns // 1_000_000, 0) if path.exists() else 0
+
+    def note_clock(self, reading_ms: int) -> None:
+        if not (path := self._directory / "clock").exists():
+            path.touch(0o600)
+        os.utime(path, ns=(0, reading_ms * 1_000_000))
+        if reading_ms:
+            sync_path(path)
 
     def mark_as_copy(self) -> None:
         """For files that were rolled back together with their disk, which keeps the inodes."""

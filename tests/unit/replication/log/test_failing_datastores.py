@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.protocol.log.messages import Append, opened, pieces_of
 from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.log import local_copy
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from dynomite_mp.replication.pager import PAGE_BYTES_MOST
@@ -110,6 +111,59 @@ def test_a_replay_after_a_deadline_deletes_no_key_silently(has_whole_replica, is
     settle(world)
     assert (stored(b, "n"), stored(b, "order")) == (b"2", [b"book", b"paid"] if has_whole_replica else None)
     assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported
+
+
+@pytest.mark.parametrize(("last", "is_reported"), [("PEXPIRE {} 90000", 1), ("PEXPIRE {} 900", 0), ("LPOP {}", 0)])
+def test_lost_renewals_are_reported_although_the_record_cannot_list_their_keys(monkeypatch, last, is_reported):
+    monkeypatch.setattr(local_copy, "DIRTY_KEYS_STORED", 2)
+    world = started()
+    machines = leader_first(world)
+    world.run(0.5)
+    older = {machine: machine.store.snapshot() for machine in machines}
+    for key in ("k1", "k2", "k3"):
+        for text in ("RPUSH {} job", "PEXPIRE {} 500", "PERSIST {}", last, "INCR n"):
+            ask(machines[0], *text.format(key).split(), **QUORUM)
+    for machine in machines:
+        machine.kill()
+        machine.store.keys = older[machine]
+    world.run(1)
+    for machine in machines:  # each replays its log alone, and then knows only that many keys are dirty
+        machine.start()
+        world.run(1, lambda machine=machine: replica_of(machine).status().is_open)
+        machine.kill()
+    world.start()
+    settle(world)
+    assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported
+
+
+@pytest.mark.parametrize("is_ahead_at_start", [False, True])
+def test_a_clock_that_was_ahead_while_the_disk_was_full_costs_no_key(is_ahead_at_start):
+    world = started()
+    leader, victim, _ = leader_first(world)
+    ask(leader, "SET", "session", "v", "PX", "100000", **QUORUM)
+    world.run(0.5)
+    (disk,) = victim.disks.values()
+    disk.fill(0)
+    world.run(1.5)
+    if is_ahead_at_start:
+        victim.kill()
+    victim.clock_offset_us = 3_600_000_000
+    if is_ahead_at_start:
+        victim.start()
+    world.run(1)
+    victim.store.execute([b"SCAN", b"0"], victim.wall_us() // 1000)
+    victim.clock_offset_us *= is_ahead_at_start
+    world.run(1)
+    victim.kill()
+    victim.clock_offset_us = 0
+    disk.fill(None)
+    victim.start()
+    settle(world)
+    assert stored(victim, "session") == b"v"
+    victim.kill()
+    victim.start()
+    world.run(0.5, lambda: replica_of(victim).status().is_open)
+    assert not replica_of(victim).copy.expiry_doubts
 
 
 @pytest.mark.parametrize("is_corrected_first", [False, True])

@@ -10,6 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from dynomite_mp import page_cache
+from dynomite_mp.protocol.log.entries import OVERWRITE, Entry, pack
+from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.workers.io.log import files
 from dynomite_mp.workers.io.log.files import HEAD, RunningMark, SegmentFiles, ShardFiles
@@ -169,6 +171,51 @@ def test_the_table_of_changed_keys_outlives_the_process_but_not_damage_or_a_powe
     assert (table.page(b"", 5), table.span) == ({}, (0, 0)) and "is damaged" in caplog.text
     filled()
     assert ShardFiles(tmp_path, has_crashed=True).changes().span == (0, 0)
+
+
+@pytest.mark.parametrize("is_scanned", [True, False])
+def test_a_damaged_page_header_hides_no_changed_key(tmp_path, is_scanned):
+    rows = {b"k%03d" % number if number else b"": Change(5, number) for number in range(400)}
+    shard = ShardFiles(tmp_path)
+    shard.changes().reset(4)
+    for first in range(3):
+        shard.changes().add(5, dict(list(rows.items())[first::3]))
+    assert shard.changes().page(b"", 1000) == shard.changes().get([*rows, b"k", b"z"]) == rows
+    shard.close()
+    whole = (tmp_path / "changes").read_bytes()
+    for at in range(4096 + 4, len(whole), 4096):  # the number of a page's cells
+        (tmp_path / "changes").write_bytes(whole[:at] + bytes([whole[at] - 1 & 255]) + whole[at + 1 :])
+        table, found = ShardFiles(tmp_path).changes(), {}
+        while is_scanned and (page := table.page(max(found) + b"\0" if found else b"", 7)):
+            found |= page
+        assert (found if is_scanned else table.get(rows)) == rows or table.span == (0, 0)
+        table.close()
+
+
+def test_damage_that_is_found_while_keys_are_added_leaves_no_table_that_claims_earlier_entries(tmp_path):
+    log = EntryLog(ShardFiles(tmp_path))
+    for seq in (1, 2):
+        write = OVERWRITE, 0, (b"key%d" % seq,), b"", b"", 0
+        entry = Entry(1, seq, 0, [(1, seq, seq, None, [write], 0)], write[2], clock=seq)
+        log.append([entry], [pack(entry)])
+        if seq == 1:
+            assert log.index(1)
+            log.changes.close()
+            flip_byte(tmp_path / "changes", (tmp_path / "changes").read_bytes().rindex(b"key1") + 1)
+            log = EntryLog(ShardFiles(tmp_path))
+    while not log.index(2):
+        pass
+    assert log.changes.get([b"key1", b"key2"]).keys() == {b"key1", b"key2"}
+
+
+def test_a_reading_of_the_clock_is_noted_without_space_and_outlives_the_process(tmp_path):
+    ShardFiles(tmp_path).claim()
+    paths = set(tmp_path.iterdir())
+    assert ShardFiles(tmp_path).noted_clock_ms == 0
+    ShardFiles(tmp_path).note_clock(2_000_000_000_000)
+    ShardFiles(tmp_path).claim()
+    assert ShardFiles(tmp_path).noted_clock_ms == 2_000_000_000_000
+    assert set(tmp_path.iterdir()) == paths and not (tmp_path / "clock").stat().st_size
 
 
 @pytest.mark.parametrize("last", range(11))
