@@ -15,7 +15,8 @@ from dynomite_mp.replication.moves.ranges import Ranges, union
 
 log = logging.getLogger("dynomite_mp.io")
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Format 1 ends with `hashing`. A node fills in the later fields from its settings when it starts."""
 NO_EPOCH: Final[Epoch] = (0, "")
 
 
@@ -43,11 +44,11 @@ class Stored:
     hashing: str = ""
     """The settings by which its keys got their tokens."""
     data_store: str = ""
-    """The kind of datastore that has its keys. Earlier releases do not store it."""
+    """The kind of datastore that has its keys."""
     has_local_tags: bool = False
     """Its datastore may have keys with an empty hash tag that were not placed by their tokens."""
     datastore_address: str = ""
-    """The address under `servers` at which it has stored keys. Earlier releases do not store it."""
+    """The address under `servers` at which it has stored keys."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -57,7 +58,7 @@ class Stored:
         """Raises ValueError."""
         try:
             fields = json.loads(content)
-            if fields["format"] != FORMAT:
+            if fields["format"] not in (1, FORMAT):
                 raise ValueError("it is of a later release")
             current, proposal = (fields[name] and ClusterMap.from_plain(fields[name]) for name in ("map", "proposal"))
             promised, accepted = ((int(fields[name][0]), str(fields[name][1])) for name in ("promised", "accepted"))

@@ -1,5 +1,7 @@
 """The planner: which tokens the nodes get, and which changes are refused."""
 
+import json
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -136,6 +138,9 @@ def test_the_stored_map_is_read_back_and_a_damaged_one_is_refused():
     current = ClusterMap(1, 1, 0, even(2, 1))
     stored = Stored(current, "n0.0", (3, "a"), (2, "b"), current.begun(even(1, 1), ["n1.0"], 5, 0), held=((1, 9),))
     assert Stored.decode(stored.encode()) == stored
-    for content in (b"", b"[]", b'{"format": 1}', b'{"format": 2}'):
+    released = json.loads(stored.encode()) | {"format": 1}
+    del released["data_store"], released["has_local_tags"], released["datastore_address"]
+    assert Stored.decode(json.dumps(released).encode()) == stored
+    for content in (b"", b"[]", b'{"format": 1}', stored.encode().replace(b'"format": 2', b'"format": 3')):
         with pytest.raises(ValueError, match=r"."):
             Stored.decode(content)
