@@ -157,9 +157,9 @@ def test_a_full_sync_as_a_restricted_user_falls_back_or_reports_the_key(denied):
 def test_keys_that_are_read_in_one_rack_are_not_evicted_in_the_others():
     with log_stage(**PATIENT) as stage:
         cluster = stage.cluster
-        _, reader, writer = leader_first(cluster)
-        for node in cluster.nodes:
-            limit_memory(node, 3 << 20, "allkeys-lru")
+        leader, reader, writer = leader_first(cluster)
+        for node in cluster.nodes:  # with equal limits, the leader's evictions may leave none for a follower
+            limit_memory(node, (4 if node is leader else 3) << 20, "allkeys-lru")
         hot = [b"lock%d" % number for number in range(16)]
         write(reader, [("SET", key, "holder", "NX") for key in hot])
         with reader.connect(30) as reads, writer.connect(30) as writes:

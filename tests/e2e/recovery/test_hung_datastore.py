@@ -14,8 +14,10 @@ from tests.kit.nodes import Node, Nodes, wait_for
 ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
+    """Each test has its own, because a node counts its datastore as stuck in a script until the next ping."""
+
     def one_on_disk(nodes: list[Node]) -> None:
         nodes[2].conf["datastore_engine"] = "lmdb"
 
