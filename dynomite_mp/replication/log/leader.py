@@ -52,7 +52,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 LATE_MS: Final = 8
 RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
-RETRIED_ENTRIES: Final = 10_000
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
@@ -191,6 +190,8 @@ class Leader:
 
     def _begin(self) -> Job[None]:
         copy = self._copy
+        if not copy.has_position and (copy.remains or not self.is_elected):
+            yield from copy.read_origins()
         if self.is_elected:
             has_lost_position = not copy.has_position
             if has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
@@ -204,10 +205,6 @@ class Leader:
                 copy.promise(is_founder=False, base=self._env.host.nonce())
                 yield from copy.save()
             copy.promise(remembers=True)
-        elif not copy.has_position:  # the record is gone, and the log still knows which requests were executed
-            for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
-                copy.origins = copy.origins_with(entry.origins for entry in page)
-                yield from copy.datastore.pause()
         self._first = copy.log.last + (not self.is_elected)
         self._answered = copy.log.last
         for member in self._followers if self.is_elected else ():
@@ -219,9 +216,9 @@ class Leader:
         """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
         copy = self._copy
         log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
-        if not copy.has_position and self.exchange is not None:  # so the other datacenters send all their keys
+        if not copy.has_position:  # so the other datacenters send all their keys
             copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
-            copy.origins[RESET] = self._env.host.nonce()
+            copy.origins |= {} if self.exchange is None else {RESET: self._env.host.nonce()}
         self._source.end_scans()
         copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
         yield from copy.save()

@@ -47,6 +47,7 @@ PUT_BYTES: Final = 8 << 20  # of one message; the io worker copies it in one tur
 TRANSACTION_BYTES_MOST: Final = 768 << 20  # Redis closes a connection that has queued 1 GiB
 PAGE_KEYS: Final = 1000
 CLOCK_NOTE_MS: Final = 1000  # each note is synced
+RETRIED_ENTRIES: Final = 10_000
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
@@ -254,6 +255,12 @@ class LocalCopy:
             for origin in [one for one in origins if one < RESET][: -self._origins_most]:
                 del origins[origin]
         return origins
+
+    def read_origins(self) -> Job[None]:
+        """Without a record, only the log knows which requests were executed. None of them may run again."""
+        for page in self.log.pages(self.log.last - RETRIED_ENTRIES):
+            self.origins = self.origins_with(entry.origins for entry in page)
+            yield from self.datastore.pause()
 
     def open(self, latest_ms: int) -> Job[None]:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more

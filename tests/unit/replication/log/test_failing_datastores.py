@@ -13,7 +13,7 @@ from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
 from tests.sim.log.world import World
-from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, replace_disk, write
+from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, lose_position, replace_disk, write
 
 
 @pytest.mark.parametrize(("words", "crashes"), [((b"SUNIONSTORE", b"fatal", b"fatal"), 1), ((b"INCR", b"fatal"), 2)])
@@ -35,6 +35,22 @@ def test_a_request_that_crashes_datastores_never_reaches_a_third(words, crashes)
     send(leader_first(world)[1], words, "DC_QUORUM", lambda outcome, _: outcomes.append(outcome))
     world.run(6)
     assert (len(crashed), outcomes) == (crashes, [Outcome.UNKNOWN])
+
+
+def test_a_leader_that_has_lost_its_position_does_not_execute_a_request_again():
+    world, outcomes = started(racks=2), []
+    leader, follower = leader_first(world)
+    follower.stop_store()
+    last = replica_of(leader).copy.log.last
+    send(follower, (b"INCR", b"n"), "DC_QUORUM", lambda outcome, _: outcomes.append(outcome))
+    assert world.run(1, lambda: replica_of(leader).copy.log.last > last, every_us=0)
+    lose_position(leader)
+    follower.store.keys = Keys()
+    follower.start_store()
+    leader.start()
+    world.run(1)
+    settle(world)
+    assert (stored(leader, "n"), outcomes, differences(world)) == (b"1", [Outcome.UNKNOWN], [])
 
 
 def test_a_reload_replaces_a_value_of_several_messages_in_one_step():
