@@ -14,11 +14,19 @@ from dynomite_mp.protocol.log.entries import RESERVED, Entry, Write
 T = TypeVar("T")
 FUNCTIONS: Final = RESERVED + b"functions"
 """Stands for the function libraries, among dirty keys and in the writes that copy them."""
+MANY_COMMANDS: Final = 16_384
+"""A process needs about one heartbeat interval for so many commands."""
 
 
 class Exchange(NamedTuple):
     payload: bytes
     replies: int
+
+
+class BeforeMany(Exchange):
+    """An exchange without effect. Each later step of its job may handle `commands` commands without a heartbeat."""
+
+    commands = 0
 
 
 Job = Generator[Exchange, list[bytes], T]
@@ -274,6 +282,9 @@ class Commands(Protocol):
 
     def sets_deadline(self, command: bytes) -> bool:
         """Whether it changes only the deadline of one key, and leaves no write if that key is missing."""
+
+    def count_words(self, command: bytes) -> int:
+        """Return the number of its arguments, without parsing them. Each command of a transaction is one."""
 
     def may_hang(self, command: bytes) -> bool:
         """Whether it can keep a datastore busy for long, as a script can."""

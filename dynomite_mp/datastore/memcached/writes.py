@@ -119,6 +119,9 @@ class MemcacheCommands:
         parts = [(group, request(name, *(key for _, key in run))) for group, run in runs]
         return parts, lambda replies: b"".join(one[: -len(END)] for one in replies if one.endswith(END)) + END
 
+    def count_words(self, command: bytes) -> int:
+        return 1  # a write has one key
+
     def may_hang(self, command: bytes) -> bool:
         return False
 

@@ -181,6 +181,7 @@ class RedisStore:
             writes, seqs = self._writes_of(entries, dirty, rejected, applied, is_partial or self.evicts)
             if len(writes) > PAUSE_EVERY:
                 yield from self.pause()
+                yield from self._transactions.announce(len(writes))
             try:
                 replies = yield from self._write(steps_of(writes), record)
                 break

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.per_write import in_turn
@@ -23,6 +23,7 @@ from dynomite_mp.protocol.redis.framer import frame_requests
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_notes import calls_in
 
 Step = tuple[int, bytes]
 """A database, and a command for it."""
@@ -41,6 +42,8 @@ return replies"""
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
 FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=\d+")
+SCRIPT: Final = re.compile(rb"\*\d+\r\n\$\d\r\nEVAL")
+NOTE_BYTES_LEAST: Final = 8  # of one call in a script's reply
 EXCHANGE_BYTES: Final = 8 << 20
 COMMAND_OF: Final = itemgetter(1)  # a step
 
@@ -93,6 +96,13 @@ class Transactions:
 
     def pause(self) -> Job[None]:
         yield Exchange(PING, 1)
+
+    def announce(self, commands: int) -> Job[None]:
+        """Pause before the job handles many commands, so that the other nodes can be told to wait."""
+        if commands > MANY_COMMANDS:
+            exchange = BeforeMany(PING, 1)
+            exchange.commands = commands
+            yield exchange
 
     def together(
         self, steps: Sequence[Step], record: bytes | None, protocol: int = 0, is_stored: bool = False,
@@ -183,8 +193,9 @@ class Transactions:
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool
     ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
         """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
+        yield from self.announce(len(steps))
         try:
-            return (yield from self.together(steps, record, protocol, is_stored, self._own_clock.is_read)), {}
+            replies = yield from self.together(steps, record, protocol, is_stored, self._own_clock.is_read)
         except Rejected as rejection:
             return None, rejection.replies
         except Full:
@@ -192,6 +203,10 @@ class Transactions:
             if self.has_successor:
                 raise DatastoreTrouble("its datastore is out of memory, so a replica with room takes over") from None
             return None, {}
+        if sum(map(len, replies)) > MANY_COMMANDS * NOTE_BYTES_LEAST:
+            of_scripts = (reply for (_, asked), reply in zip(steps, replies, strict=True) if SCRIPT.match(asked))
+            yield from self.announce(len(steps) + sum(map(calls_in, of_scripts)))
+        return replies, {}
 
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
         """The same without a transaction and without a record."""

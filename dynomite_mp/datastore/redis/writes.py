@@ -268,6 +268,9 @@ class RedisCommands:
 
         return list(zip(whole.groups, whole.frames, strict=True)), merged
 
+    def count_words(self, command: bytes) -> int:
+        return int(command[1 : command.index(b"\r")])
+
     def may_hang(self, command: bytes) -> bool:
         return may_hang(command)
 

@@ -390,7 +390,7 @@ class Decide(NamedTuple):
 
 
 class Busy(NamedTuple):
-    """The sender is about to copy a large value, and may send no heartbeat for so long."""
+    """The sender is about to handle a large value or transaction, and may send no heartbeat for so long."""
 
     for_ms: float
 

@@ -28,6 +28,7 @@ READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == 
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|getfenv|loadstring|load)\b")
+NOTE_HEAD: Final = re.compile(rb"[\x91-\x9f][\xa3-\xb4][A-Za-z]{3}")  # an array that begins with a command's name
 CACHED_BYTES: Final = 64 * 1024
 EXACT_MOST: Final = 1 << 53
 IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
@@ -202,6 +203,11 @@ def notes_and_reply(text: bytes, name: bytes, reply: bytes, protocol: int) -> tu
         return [], reply.replace(name, name_of(text))
     notes, *result = elements_of(reply)
     return list(_unpacked(text_of(notes))), result[0] if len(result) == 1 else _result(text, result, protocol)
+
+
+def calls_in(reply: bytes) -> int:
+    """Estimate the number of recorded calls in a wrapped script's reply, without decoding them."""
+    return len(NOTE_HEAD.findall(reply))
 
 
 def _result(text: bytes, result: list[bytes], protocol: int) -> bytes:

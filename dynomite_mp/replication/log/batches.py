@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import Job, Work
+from dynomite_mp.datastore.interface import MANY_COMMANDS, Job, Work
 from dynomite_mp.protocol.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, Write, pack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
@@ -203,6 +203,8 @@ class Batches:
             _, origin, (number, kind, _, protocol, payload, since, _) = asked = waiting[0]
             if (kind >= MERGE) != is_merge or (is_merge and origin != first_origin):
                 break  # a merge must find all other writes in the log
+            if kind < BLIND and type(payload) is bytes and len(payload) > MANY_COMMANDS:
+                self._env.note_many(self._env.host.commands.count_words(payload))
             prepare: Any = self._executor.prepare if type(payload) is bytes else self._executor.prepare_run
             work = prepare(payload, protocol, batch.started_us // 1000) if kind < BLIND else None
             if work is not None and not batch.admits(work):

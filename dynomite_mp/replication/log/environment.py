@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from dynomite_mp.datastore.interface import MANY_COMMANDS
 from dynomite_mp.protocol.log.messages import Busy, Message, Relay, frame_of
 from dynomite_mp.replication.log.bulk import Bulk
 from dynomite_mp.replication.log.peers import Peers
@@ -13,6 +14,7 @@ from dynomite_mp.replication.log.shards import Shard, datacenter_of
 HEARTBEATS: Final = 5  # in `silence_ms`
 LARGE_BYTES: Final = 4 << 20
 COPIED_BYTES_PER_MS: Final = 25_000  # at the least, for all copies of one turn, also on a busy machine
+COMMANDS_PER_MS: Final = 25  # the same for the commands of a transaction or script
 
 
 class Environment:
@@ -64,15 +66,22 @@ class Environment:
     def note_large(self, size_bytes: int) -> None:
         """A process sends no heartbeat while it copies a value. So before a large one, it tells the other nodes how
         long to wait. A process that ends meanwhile is still noticed at once, by its connections."""
-        if size_bytes <= LARGE_BYTES:
-            return
-        for_ms = max(size_bytes / COPIED_BYTES_PER_MS, self.busy_until_ms - self.now_ms)
+        if size_bytes > LARGE_BYTES:
+            self._announce_silence(size_bytes / COPIED_BYTES_PER_MS)
+
+    def note_many(self, commands: int) -> None:
+        """The same before many commands. Otherwise one large transaction would depose each leader that gets it."""
+        if commands > MANY_COMMANDS:
+            self._announce_silence(commands / COMMANDS_PER_MS)
+
+    def _announce_silence(self, for_ms: float) -> None:
+        for_ms = max(for_ms, self.busy_until_ms - self.now_ms)
         self.busy_until_ms, frame = self.now_ms + for_ms, frame_of(self.me, [("", Busy(for_ms))])
         for member, route in self.peers.routes.items():
             self.host.send_now(route, frame if route == member else frame_of(self.me, [("", Relay(member, frame))]))
 
     def busy_ms(self, member: str) -> float:
-        """Return until when that node may be copying a large value."""
+        """Return until when that node may be busy with a large value or transaction."""
         return self.busy_until_ms if member == self.me else self.peers.all[member].busy_until_ms
 
     def wall_ms(self) -> int:

@@ -118,6 +118,10 @@ class LogNode:
         """To be called before a value is copied."""
         self._env.note_large(size_bytes)
 
+    def note_many(self, commands: int) -> None:
+        """To be called before the commands of a transaction are handled."""
+        self._env.note_many(commands)
+
     def on_frame(self, frame: bytes | bytearray, *, is_direct: bool = True) -> None:
         if len(frame) > LARGE_BYTES:
             self.note_large(len(frame))

@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import DatastoreTrouble, Job
+from dynomite_mp.datastore.interface import BeforeMany, DatastoreTrouble, Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import START
@@ -86,6 +86,7 @@ class Replica:
         self.is_frozen = False  # see LogNode.freeze; it runs only tasks
         self._is_connected = self._is_open = self._is_readable = self._can_lead = False
         self._job: Job[None] | None = None
+        self._job_commands = 0  # see BeforeMany
         self._job_ms = self._open_ms = self._check_ms = self._ballot_ms = 0.0
         self._trouble = ""
         self._leader = ""
@@ -194,6 +195,7 @@ class Replica:
         self._set_readable(False)
 
     def on_replies(self, replies: list[bytes]) -> None:
+        self._env.note_many(self._job_commands)
         self._step(replies)
 
     def pump(self) -> None:
@@ -212,7 +214,7 @@ class Replica:
                     self._check_ms, self._job = now_ms, self._check()
             if self._job is None:
                 return
-            self._job_ms = now_ms
+            self._job_ms, self._job_commands = now_ms, 0
             self._step(None)
 
     def _step(self, replies: Any) -> None:
@@ -237,7 +239,9 @@ class Replica:
             self._job_ms = self._env.now_ms
             if isinstance(self.role, Leader):
                 self.role.step_ms = self._job_ms
-            if len(exchange.payload) > LARGE_BYTES:
+            if type(exchange) is BeforeMany:
+                self._job_commands = exchange.commands
+            elif len(exchange.payload) > LARGE_BYTES:
                 self._env.note_large(len(exchange.payload))
             self._host.exchange(self.shard, exchange)
 

@@ -132,6 +132,7 @@ class Dispatcher:
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish
         self.context.broadcasts.handlers["copies"] = service.copies
+        self._transactions.note_many = service.note_many
         self._slow.on_new_datastore()
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:

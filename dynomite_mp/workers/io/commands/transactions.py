@@ -77,6 +77,8 @@ class Transactions:
         self._scripts = scripts
         self._reply_to = reply_to
         self._watched: dict[Session, dict[Owner, Part]] = {}
+        self.note_many: Callable[[int], None] = lambda _: None
+        """Gets the number of a transaction's commands before they are handled, because that delays heartbeats."""
         self.handlers: Handlers = {
             "multi": self._multi,
             "exec": self._exec,
@@ -167,6 +169,7 @@ class Transactions:
         if session.queued.is_spoilt:
             self.forget(session)
             return error_line("transaction_aborted")
+        self.note_many(len(session.queued.commands))
         return self._as_plain_transaction(session, session.queued) or Later(self._execute(session, session.queued))
 
     def _as_plain_transaction(self, session: Session, queued: Queued) -> Instead | None:
@@ -298,6 +301,7 @@ class Transactions:
         reply = await self._context.send_transaction(session, list(part.keys), transactions.TOGETHER, requests, watch)
         if reply in NULLS or is_error(reply):
             return reply
+        self.note_many(len(places))
         replies.update(zip(places, elements_of(reply), strict=True))
         for place, database, asked in commands if self._context.positions else ():
             if not database and (name := asked[:32].split(b"\r\n")[2].lower()) in (b"keys", b"dbsize"):

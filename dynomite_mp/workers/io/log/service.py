@@ -212,6 +212,11 @@ class LogService:
             self.node.read_clock()
             self.node.note_large(size_bytes)
 
+    def note_many(self, commands: int) -> None:
+        if not self._is_closed:
+            self.node.read_clock()
+            self.node.note_many(commands)
+
     def _on_datastore(self, shard: Shard, is_up: bool) -> None:
         self.node.on_datastore(shard, is_up)
         self._log_path.wake()
