@@ -61,11 +61,13 @@ def without_effects(log: Iterable[Logged], following: Sequence[tuple[float, floa
     """Remove the writes that a datastore got as a follower. `following` has the periods in which its node led no shard.
 
     Clients' writes run at the leader. A follower may get one as another command, such as SREM for SPOP.
+    A slow command can cost its node the leadership, so a command must have begun within a period.
     """
 
     def is_effect(entry: Logged) -> bool:
         names = {b"|".join(entry.words[:count]).lower() for count in (1, 2)}
-        is_inside = any(begin_s <= entry.at_s and entry.at_s + 1 <= end_s for begin_s, end_s in following)
+        begun_s = entry.at_s - entry.took_us / 1e6
+        is_inside = any(begin_s <= begun_s and entry.at_s + 1 <= end_s for begin_s, end_s in following)
         return is_inside and not names.isdisjoint(WRITES)
 
     return [entry for entry in log if not is_effect(entry)]
