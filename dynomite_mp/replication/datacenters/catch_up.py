@@ -1,6 +1,7 @@
 """Gets the writes that no log will send, as whole values from any datacenter that has them.
 
     the shard is empty                                     all keys, from the shards of one datacenter
+    the shard's keys predate a change of the topology      the same, and then those that the source lacks
     the sender's log has dropped entries                   the changed keys, from the sender
     a datacenter is absent, or has a new origin            the changed keys, from a shard that has more of its log
     the source no longer knows which keys have changed     all keys, and then those that the source lacks
@@ -17,7 +18,9 @@ value already has.
 Invariants:
 - positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
 - a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
-  catch up. If the source cannot do that either, an operator decides.
+  catch up. If the source cannot do that either, an operator decides;
+- keys from before a change of the topology leave the shard only if no datacenter has the keys of the switch. The new
+  logs do not know the earlier deletions, so such keys would undo them.
 """
 
 import logging
@@ -31,7 +34,17 @@ from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFe
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
+from dynomite_mp.replication.datacenters.origins import (
+    MISSED_SWITCH,
+    Slot,
+    Sync,
+    is_base,
+    is_earlier_shard,
+    place_of,
+    remote_origins,
+    slot,
+    sync_of,
+)
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
@@ -96,6 +109,15 @@ class CatchUp:
         self.coming: Seen = {}
         """What the shard lacks, and can get by a catch-up."""
 
+    def origins_of_keys(self) -> Job[dict[int, int]]:
+        """Return the origins that account for the keys of a leader that has lost its position."""
+        if not (yield from self._copy.has_keys()):
+            return {}
+        is_outdated = self._copy.ballot.floor == MISSED_SWITCH or any(
+            is_earlier_shard(one, self._name) for one in (yield from self._copy.datastore.positions())
+        )
+        return {FILL: 1} if is_outdated else self._positions.new_base()
+
     def begin(self) -> Job[None]:
         self._has_served = self._is_new and (yield from self._copy.has_keys())
         self._began_ms = self._env.now_ms
@@ -107,6 +129,12 @@ class CatchUp:
     @property
     def _has_begun_fill(self) -> bool:
         return bool(self._copy.origins.get(FILL, 0) % 2)
+
+    @property
+    def _is_outdated(self) -> bool:
+        """Whether all its keys predate a change of the topology. Any other full sync begins with a source's page."""
+        place = self._positions.place
+        return self._has_begun_fill and all(place_of(one) == place for one in remote_origins(self._copy.origins))
 
     @property
     def holds_entries(self) -> bool:
@@ -142,6 +170,9 @@ class CatchUp:
             self._round = None
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
         self._blocked, self.coming = [], {}
+        if self._is_outdated:
+            sources = self._successors(sources)
+            self._gives_up |= not sources and all(one.status for one in self._shippers.values())
         if is_filling and self._round is None and sources:
             names = [one.remote.datacenter for one in self._shippers.values()]
             own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
@@ -154,6 +185,19 @@ class CatchUp:
         self._has_served |= not self.is_filling
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
+
+    def _successors(self, sources: dict[Shipper, RemoteStatus]) -> dict[Shipper, RemoteStatus]:
+        """Return the sources of the datacenters that have all keys of the switch. Each of their shards has a position
+        in a log that this shard has lost, which a shard that has started empty or outdated lacks."""
+
+        def has_followed(status: RemoteStatus) -> bool:
+            lost = (one for one in remote_origins(status.origins).keys() - since if place_of(one) == positions.place)
+            return any(status.origins[one] and not is_base(status.origins[one]) for one in lost)
+
+        positions, shippers = self._positions, self._shippers.values()
+        since = {positions.origin, *self._copy.origins}
+        lacking = {one.remote.datacenter for one in shippers if not (one in sources and has_followed(sources[one]))}
+        return {one: status for one, status in sources.items() if one.remote.datacenter not in lacking}
 
     @property
     def _is_undecided(self) -> bool:
@@ -245,8 +289,12 @@ class CatchUp:
 
     def diagnosis(self) -> Diagnosis | None:
         env = self._env
-        if self._has_begun_fill and self._round is None and all(map(self.is_absent, self._shippers)):
-            absent = [member for one in self._shippers.values() for member in one.remote.shard.members]
+        away = [one for place, one in self._shippers.items() if self.is_absent(place)]
+        absent = [member for one in away for member in one.remote.shard.members]
+        if self._is_outdated and self._round is None and away:
+            reason = "its keys are older than a change of the topology, and no reachable datacenter has the newer ones"
+            return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
+        if self._has_begun_fill and self._round is None and len(away) == len(self._shippers):
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
@@ -284,7 +332,8 @@ class CatchUp:
             self._round.notices[slot(Slot.NOTICE, status.origin)] = status.origins[NOTICE]
         known = {origin for one in sources if one.status for origin in one.status.origins}
         known |= {one.status.origin for one in sources if one.status}
-        self._round.keeps_keys = mode is Mode.FILLS and not remote_origins(self._copy.origins).keys() <= known
+        is_known = self._is_outdated or remote_origins(self._copy.origins).keys() <= known
+        self._round.keeps_keys = mode is Mode.FILLS and not is_known
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 

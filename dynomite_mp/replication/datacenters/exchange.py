@@ -111,8 +111,8 @@ class Exchange:
             self._clock = newest.clock
             self._written = self._written if newest.is_sent else newest.seen.get(WRITTEN, self._written)
         if has_lost_position:
-            base = self._positions.new_base() if (yield from copy.has_keys()) else {}
-            copy.origins = copy.origins_with(({START: copy.log.last, **base},))
+            of_keys = yield from self.catch_up.origins_of_keys()
+            copy.origins = copy.origins_with(({START: copy.log.last, **of_keys},))
         elif may_lack_entries:
             copy.origins = copy.origins_with((self._positions.renewed(copy.log.last),))
         yield from self.catch_up.begin()

@@ -12,6 +12,7 @@ All these numbers only rise.
 """
 
 import functools
+import re
 import zlib
 from collections.abc import Mapping
 from enum import IntEnum
@@ -24,6 +25,8 @@ from dynomite_mp.replication.log.shards import Shard
 
 LOG_BITS: Final = 30
 BASE_LEAST: Final = 1 << 30  # above the numbers of entries from before the first election
+MISSED_SWITCH: Final = (0, 1)  # the floor in the ballot of a replica whose keys are of an earlier generation
+SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(?:\.([0-9]+))?")  # it ends with the generation, unless that is 0
 
 
 class Slot(IntEnum):
@@ -102,6 +105,12 @@ def seq_of(log: EntryLog, number: int) -> int:
     """The last entry of the log whose number is not higher."""
     later = (first - 1 for term, first in log.terms if term > number >> SEQ_BITS)
     return min(number % (1 << SEQ_BITS), next(later, log.last))
+
+
+def is_earlier_shard(name: str, other: str) -> bool:
+    """Whether the first name is that of a shard of an earlier generation."""
+    one, two = SHARD_NAME.fullmatch(name), SHARD_NAME.fullmatch(other)
+    return one is not None and two is not None and int(one[1] or 0) < int(two[1] or 0)
 
 
 def overlaps(one: Shard, *others: Shard) -> bool:

@@ -124,7 +124,8 @@ class LocalSteps:
 
     def note_missed_switch(self, after: ClusterMap) -> None:
         """To be called before that later generation of its map is stored. Raises OSError."""
-        if any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas):
+        is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_merged, self._replicas))
+        if is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas):
             for disk in (self._host.disk(shard.name) for shard in after.layout.shards_at(self._store.stored.id)):
                 if disk.load("ballot") is None:
                     disk.save("ballot", next_logs.missed_ballot(), sync=True)

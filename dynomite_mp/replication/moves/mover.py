@@ -341,7 +341,7 @@ class Mover:
             # On a new disk it has started with the shards of its file, which a change may have replaced since.
             kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
-        if stored.map is not None and after.generation != before.generation:
+        if after.generation != before.generation:
             with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
                 self.steps.note_missed_switch(after)
         if not self.store.save(kept):

@@ -9,10 +9,18 @@ import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS
+from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.replication.datacenters.homes import moves_in
-from dynomite_mp.replication.datacenters.origins import LOG_BITS, RemoteShard, origin_of, overlaps
+from dynomite_mp.replication.datacenters.origins import (
+    LOG_BITS,
+    MISSED_SWITCH,
+    RemoteShard,
+    is_base,
+    origin_of,
+    overlaps,
+    remote_origins,
+)
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.replica import Replica
@@ -79,9 +87,15 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
     return Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins).stored()
 
 
+def has_merged(replica: Replica) -> bool:
+    """Whether its log has followed another datacenter, which a log that a new disk has begun alone has not."""
+    entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
+    return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
+
+
 def missed_ballot() -> bytes:
     """Of a replica that has missed the switch. Its floor says that its keys are old, and not of another cluster."""
-    return Ballot(floor=(0, 1)).stored()
+    return Ballot(floor=MISSED_SWITCH).stored()
 
 
 def first_ballot(cluster_map: ClusterMap) -> bytes:
