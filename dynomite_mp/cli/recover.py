@@ -52,18 +52,27 @@ def recover(
         path = f"{verb}/{quote(nodes, safe=',:')}"
         named = set(request(config, "GET", f"/recover/check/{path}")["nodes"])
         step = f"give up the writes that only {nodes} has" if lost else f"replace the other replicas' keys by {nodes}'s"
-        choices = (choice for shard in request(config, "GET", "/recover")["stuck"] for choice in shard["choices"])
-        chosen = (one for one in choices if one["option"] == f"--{verb}" and named.intersection(one["nodes"]))
-        for text in sorted({one["gives_up"] for one in chosen}):
-            click.echo(f"this gives up {text}", err=True)
+        _tell_losses(request(config, "GET", "/recover"), f"--{verb}", named)
         confirm(f"{step} in {name}", is_agreed=yes)
         request(config, "POST", f"/recover/{path}")
         _await(config, wait_s, lambda state: _has_taken(state, verb, named))
     elif accept_loss:
+        if _tell_losses(request(config, "GET", "/recover"), "--accept-loss", set()):
+            confirm(f"delete the former owners' copies of the moved keys in {name}", is_agreed=yes)
         request(config, "POST", "/recover/accept-loss")
         _await(config, wait_s, lambda state: not state["lost_writes"])
     state = request(config, "GET", "/recover")
     click.echo(json.dumps(state) if as_json else state_text(state))
+
+
+def _tell_losses(state: Document, option: str, nodes: set[str]) -> bool:
+    """Print what that choice gives up, in the shards and in a topology change. Return whether there is anything."""
+    waits = filter(None, (state.get("change"), *state["stuck"]))
+    choices = (choice for stuck in waits for choice in stuck["choices"] if choice["option"] == option)
+    texts = sorted({one["gives_up"] for one in choices if not one["nodes"] or nodes.intersection(one["nodes"])})
+    for text in texts:
+        click.echo(f"this gives up {text}", err=True)
+    return bool(texts)
 
 
 def _has_taken(state: Document, verb: str, nodes: set[str]) -> bool:
@@ -96,7 +105,8 @@ def _mark_restored(config: "Config") -> None:
 def _wait_text(stuck: Document) -> str:
     lines = [stuck["reason"], *([f"  waits for {', '.join(stuck['waits_for'])}"] if stuck["waits_for"] else [])]
     for choice in stuck["choices"]:
-        lines.append(f"  recover {choice['option']} {','.join(choice['nodes'])}: gives up {choice['gives_up']}")
+        order = f"{choice['option']} {','.join(choice['nodes'])}".rstrip()
+        lines.append(f"  recover {order}: gives up {choice['gives_up']}")
     return "\n".join(lines)
 
 

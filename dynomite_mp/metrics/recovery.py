@@ -8,7 +8,8 @@ from dynomite_mp.metrics.survey import Survey
 
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
 BEFORE_SWITCH: Final = "the change, unless its switch may have been decided, and the writes that only those nodes have"
-AFTER_SWITCH: Final = "the former owners' copies of the moved keys, and the writes that only those nodes have"
+AFTER_SWITCH: Final = "the writes that only those nodes have"
+LAST_COPIES: Final = "the last copies of the moved keys; first start a node for their shard, and import them"
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
@@ -40,7 +41,12 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
 
 
 def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
-    if not (absent := topology.get("unreachable")):
+    absent = topology.get("unreachable")
+    if not absent and (holders := topology.get("last_copies")):
+        reason = f"{', '.join(holders)} keeps moved keys that their new shard has lost"
+        choice = {"option": "--accept-loss", "nodes": [], "gives_up": LAST_COPIES}
+        return {"reason": reason, "waits_for": [], "choices": [choice]}
+    if not absent:
         return None
     gives_up = AFTER_SWITCH if topology["state"] == "cleaning" else BEFORE_SWITCH
     choices = [{"option": "--lost", "nodes": absent, "gives_up": gives_up}]

@@ -51,6 +51,10 @@ class Report(NamedTuple):
     rings: dict[str, int] = {}
     """Of a node without a map: see replication.moves.pinning."""
     is_pinned: bool = False
+    incomplete: Sequence[str] = ()
+    """The shards whose replica at this node has lost writes, or is being filled by another datacenter."""
+    has_last_copies: bool = False
+    """It keeps moved keys, because their new shard is lost or incomplete."""
 
 
 class Decided(NamedTuple):

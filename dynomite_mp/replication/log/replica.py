@@ -55,7 +55,7 @@ from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.shards import Shard, has_generation
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -728,6 +728,11 @@ class Replica:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
                     self._tasks.append(self._report_lacking_values(commit[1]))
+            if self._has_lost_all(own):
+                log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
+                if outcome is not Verdict.UNCLEAN:
+                    self._host.count("log_unclean_elections")
+                self.copy.promise(has_lost_writes=True)
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None
@@ -737,6 +742,11 @@ class Replica:
             self._set_leader(me)
         elif self._env.now_ms > self._campaign_ends_ms:
             self._votes = None
+
+    def _has_lost_all(self, own: Status) -> bool:
+        """Of an election's winner. A log that a change of the topology has prepared never starts without a position."""
+        is_empty = own.position == START and not (own.is_dirty or own.remains) and own.contents != Contents.UNKNOWN
+        return is_empty and has_generation(self._env.me) and not (self._env.remote or self._env.limits.is_cache)
 
     def _report_lacking_values(self, commit: int) -> Job[None]:
         if (yield from lacks_values(self.copy, commit, self._host.commands, self._env.wall_ms())):

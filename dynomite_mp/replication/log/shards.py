@@ -48,6 +48,12 @@ def place_in(member: str) -> tuple[str, str, str]:
     return (member[found.end() :], member[: found.start()].replace("$", "@"), found[1]) if found else ("", member, "")
 
 
+def has_generation(member: str) -> bool:
+    """Whether a change of the topology has prepared its logs."""
+    found = TOKEN_PART.search(member)
+    return found is not None and "." in found[0]
+
+
 def datacenter_of(member: str) -> str:
     return place_in(member)[0]
 

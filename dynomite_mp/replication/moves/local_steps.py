@@ -8,7 +8,8 @@
 Invariants:
 - from its report "prepared" until it knows the next map, a node changes no key. That also holds after a restart;
 - it deletes keys that it has served only after every member has reported that its new replicas are in sync,
-  apart from members that the operator has declared lost.
+  apart from members that the operator has declared lost;
+- it deletes those keys only if a shard that has them is in sync, and has lost no writes that no operator has given up.
 """
 
 import logging
@@ -28,12 +29,13 @@ from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost
-from dynomite_mp.replication.moves.ranges import union, without
+from dynomite_mp.replication.moves.ranges import Ranges, union, without
 from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
 
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
+LAST_COPIES: Final = "it keeps moved keys that their new shard has lost; run `dynomite-mp recover`"
 EVERYTHING: Final = ((0, LARGEST_TOKEN),)
 
 
@@ -67,6 +69,24 @@ def last_positions(reports: Mapping[str, Report | None]) -> dict[str, Position]:
     for key, position in (one for report in reports.values() if report for one in report.positions or ()):
         ends[key] = max(position, ends.get(key, position))
     return ends
+
+
+def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
+    """The tokens that a complete shard serves in some datacenter. None until all living members are in sync."""
+    serving = {one: report for one, report in reports.items() if report is not None and report.is_serving}
+    if any(one not in serving and one not in cluster_map.dead for one in cluster_map.voters):
+        return None
+    layout, found = cluster_map.layout, []
+    for shard in (one for shards in layout.shards.values() for one in shards):
+        own = [serving[layout.ids[member]] for member in shard.members if layout.ids[member] in serving]
+        if own and not any(shard.name in report.incomplete for report in own):
+            found.append(shard.ranges)
+    return union(*found)
+
+
+def _is_incomplete(replica: Replica) -> bool:
+    exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
+    return replica.copy.ballot.has_lost_writes or (exchange is not None and exchange.is_filling)
 
 
 class LocalSteps:
@@ -272,11 +292,15 @@ class LocalSteps:
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
         if stored.awaits_others:
-            living = (one for one in cluster_map.voters if one not in cluster_map.dead)
-            if all((report := reports.get(one)) and report.is_serving for one in living):
+            if self._last_copies(cluster_map, reports) == ():
                 self._store.save(replace(stored, awaits_others=False))
             return None
         return self._clean_page(cluster_map) if self._is_free else None
+
+    def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
+        """The tokens of the leftovers that no complete shard has. None: that is not known yet."""
+        stored, served = self._store.stored, served_ranges(cluster_map, reports)
+        return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
 
     def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
         layout, me = cluster_map.layout, self._store.stored.id
@@ -313,7 +337,10 @@ class LocalSteps:
         if self._lacks_log:
             return Report(waits_for="it does not run the replication log", has_failed=True)
         report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
+        report = report._replace(incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
         if stored.map is None or not self._takes_part:
+            if stored.map is not None and stored.awaits_others and self._last_copies(stored.map, reports):
+                return report._replace(waits_for=LAST_COPIES, has_last_copies=True)
             return report._replace(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = report._replace(is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)

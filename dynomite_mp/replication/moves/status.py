@@ -36,7 +36,14 @@ def status_of(mover: Mover) -> dict[str, Any]:
         "is_member": mover.is_member, "failed_switches": current.pauses, "last_pause": mover.last_pause,
         "nodes": sorted(rows, key=lambda row: (row["datacenter"], row["rack"], row["action"] == "joins")),
         "others": outsiders, "alerts": alerts_of(mover), "unreachable": _unreachable(mover),
+        "last_copies": _last_copies(mover),
     }  # fmt: skip
+
+
+def _last_copies(mover: Mover) -> list[str]:
+    """The addresses of the former owners that keep keys which their new shard has lost."""
+    reports = {node.address: mover.reports.get(one) for one, node in mover.map.participants.items()} | mover.outsiders
+    return sorted(address for address, report in reports.items() if report is not None and report.has_last_copies)
 
 
 def _unreachable(mover: Mover) -> list[str]:
@@ -86,4 +93,6 @@ def alerts_of(mover: Mover) -> list[str]:
         return ["this node is not a member of the cluster and serves no keys; add it with dynomite-mp topology apply"]
     if absent := _unreachable(mover):
         return [f"the topology change waits for {', '.join(absent)}; see dynomite-mp recover"]
+    if holders := _last_copies(mover):
+        return [f"{', '.join(holders)} keeps moved keys that their new shard has lost; see dynomite-mp recover"]
     return ["the topology is changing; see dynomite-mp topology status"] if mover.map.target else []

@@ -177,6 +177,10 @@ class MovingDisaster(Disaster):
 
     def _operate(self):
         """Take the first choice that `recover` offers."""
+        if any(status_of(one.mover)["last_copies"] for one in self.world.machines.values() if one.mover):
+            self.note("the operator accepts the loss")
+            for machine in self.world.machines.values():
+                self.order(machine, lambda replica: replica.accept_loss())
         for machine in self.world.machines.values():
             for replica in machine.node.replicas.values() if machine.node else ():
                 if "FLUSHALL" in replica.trouble and machine in self._unmapped:  # nothing shows whose keys they are
