@@ -285,6 +285,19 @@ class CatchUp:
             return Mode.MERGES
         return Mode.ADDS if others and (not own or min(own) < min(others)) else None
 
+    def has_supplied(self, shipper: Shipper) -> bool:
+        """Whether that shard has everything of this one that no log will send. It may take until a silent datacenter
+        counts as absent. A leader of release 0.3.0 takes no catch-up."""
+        if (status := shipper.status) is None or status.first is None:
+            return status is not None
+        if any(self._departures()) or not all(one.status or self.is_absent(at) for at, one in self._shippers.items()):
+            return False
+        own, theirs = self._positions.origin, self._vector_of(shipper, status)
+        mine = self._positions.now(shipper.remote.place)
+        unlogged = {origin: last for origin, last in mine.items() if origin != own and self._has_gone(origin)}
+        is_heeded = status.origins.get(slot(Slot.NOTICE, own), 0) >= self._copy.origins.get(NOTICE, 0)
+        return is_heeded and covers(theirs, unlogged)
+
     # ---- an operator
 
     def diagnosis(self) -> Diagnosis | None:

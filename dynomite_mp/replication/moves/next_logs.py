@@ -33,18 +33,26 @@ REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a
 
 
 def is_settled(replica: Replica, lost: Collection[str]) -> bool:
-    """Whether the other datacenters have all its entries, if it leads. `lost` are members."""
+    """Whether the other datacenters have all its writes, merged ones included, if it leads. `lost` are members."""
     if not is_exact(replica) or replica.status().leader in lost:
         return False
-    shippers = _shippers(replica.role, lost) if isinstance(replica.role, Leader) else ()
-    return all(one.is_current and one.confirmed >= replica.copy.log.last for one in shippers)
+    if not isinstance(leader := replica.role, Leader):
+        return True
+    return all(_follows(leader, one) and one.confirmed >= replica.copy.log.last for one in _shippers(leader, lost))
+
+
+def _follows(leader: Leader, shipper: Shipper) -> bool:
+    """Whether that shard lacks only what the log sends. The next logs cannot supply a lost datacenter's writes."""
+    return shipper.is_current and leader.exchange is not None and leader.exchange.catch_up.has_supplied(shipper)
 
 
 def lagging(leader: Leader, lost: Collection[str], most_ms: float) -> str:
     """A follower or a datacenter that would need long to catch up, or nothing."""
     followers = (member for member, _, lag_ms in leader.lags() if member not in lost and lag_ms > most_ms)
-    remote = (one for one in _shippers(leader, lost) if not one.is_current or one.lag()[2] > REMOTE_LAGS * most_ms)
-    return next(followers, "") or next((f"datacenter {one.remote.datacenter}" for one in remote), "")
+    shippers = _shippers(leader, lost)
+    remote = (one for one in shippers if not _follows(leader, one) or one.lag()[2] > REMOTE_LAGS * most_ms)
+    first = min(remote, key=lambda one: one.is_current, default=None)  # the others may only be waiting for that one
+    return next(followers, "") or (f"datacenter {first.remote.datacenter}" if first else "")
 
 
 def _shippers(leader: Leader, lost: Collection[str]) -> list[Shipper]:
