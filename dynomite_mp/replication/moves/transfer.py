@@ -20,6 +20,7 @@ from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import CANCELLED, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.moves import Pull, Pulled
 from dynomite_mp.protocol.redis.databases import anchor
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.replication.log.local_copy import EXPIRED, in_transactions
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_MOST, Pager
@@ -115,6 +116,18 @@ class Transfer:
         self.copied_bytes += sum(len(write[3]) for write in writes)
         self.pager.note_refused(refused, refusal, were_portable=are_portable)
 
+    def _own_flush(self, write: Write) -> list[Write]:
+        """For a write without keys. A database from 1 up has one token, so the copy has all of it or nothing.
+
+        A transaction or a script logs the command as its client has spelled it. Raises Interrupted."""
+        kind, database, _, command, *_ = write
+        name, *arguments = words_in(command) if command else [b""]
+        if name.lower() == b"flushdb" and database:
+            return [(kind, database, (), FLUSH, b"", 0)] if self._owns(anchor(database)) else []
+        if name.lower() == b"swapdb" and all(one and not self._owns(anchor(one)) for one in map(int, arguments)):
+            return []
+        raise Interrupted("a flush or a script may have written keys that the log does not name")
+
     def _own_part(self, store: Datastore, entry: Entry) -> Entry | None:
         owns, writes = self._owns, list[Write]()
         if not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
@@ -122,10 +135,8 @@ class Transfer:
         for whole in (write for operation in entry.operations for write in operation[4]):
             if whole[2]:
                 writes += owned_writes(store, whole, owns)
-            elif whole[1] and whole[3] == FLUSH:  # a database from 1 up has one token
-                writes += [whole] if owns(anchor(whole[1])) else ()
             elif whole[0] != CANCELLED:
-                raise Interrupted("a flush or a script may have written keys that the log does not name")
+                writes += self._own_flush(whole)
         present = {key: deadline for key, deadline in entry.present.items() if owns(key)}
         absent = list(filter(owns, entry.absent))
         if not (writes or absent):

@@ -158,6 +158,9 @@ def test_a_copy_goes_on_while_databases_are_flushed(nodes):
             assert "starts its part of the topology change again" not in new.log() + first.log()
             database = flushed[number % len(flushed)]
             assert [client.call("select", database), client.call("flushdb")] == [b"OK"] * 2
+            if database:
+                assert client.call("eval", "return redis.call('flushdb', 'sync')", 0) == b"OK"
+                assert [client.call(one) for one in ("multi", "FlushDb", "exec")] == [b"OK", b"QUEUED", [b"OK"]]
             assert client.call("mset", *(f"{number}:{word}" for word in range(8))) == b"OK"
     wait_stable(first)
     assert [read(new, list(own), database) for database, own in enumerate(values, 1)] == values
