@@ -547,6 +547,8 @@ class Replica:
         can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)
         if can_lead != self._can_lead:
             self._can_lead, self._can_lead_ms, self._env.has_update = can_lead, now_ms, True
+        if is_stalled and self.role is None and len(self.shard.members) == 1:  # reads fail over too
+            self._set_readable(False)
 
     def _note_if_irreplaceable(self) -> None:
         """A wrong clock costs only expiring keys. So it must not keep the best copy from leading a shard that waits."""
@@ -652,7 +654,7 @@ class Replica:
             fitter = [one for one, status in others if one != me and _is_fit(status, most)]
             role.is_leaving, role.awaits_successor = False, bool(fitter)
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
-        if self._job is not None and not self.is_leaving and not any(one.can_lead for one in statuses.values()):
+        if self._job is not None and not self.is_leaving and not _can_be_replaced(role, statuses):
             return True
         if self.is_leaving and role.is_sole and now_ms < self._can_lead_ms + self._env.heartbeat_ms / 2:
             return True  # no other leader could answer the requests that are still on their way
@@ -764,6 +766,12 @@ class Replica:
         if leader != self._leader:
             self._leader, self._leaderless_ms, self._env.has_update = leader, self._env.now_ms, True
             self._may_stand_ms = None
+
+
+def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
+    """Whether another replica can lead, or another datacenter can stand in for a sole one."""
+    remote = leader.exchange.shippers if leader.is_sole and leader.exchange else ()
+    return any(one.can_lead for one in statuses.values()) or any(one.status and one.status.serves for one in remote)
 
 
 def _is_fit(status: Status, most: Handicap) -> bool:

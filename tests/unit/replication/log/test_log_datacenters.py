@@ -250,6 +250,31 @@ def test_a_request_does_not_fail_over_ahead_of_one_in_flight_for_its_key(in_flig
     assert replies == expected
 
 
+@pytest.mark.parametrize("level", ["DC_ONE", "DC_QUORUM"])
+def test_a_single_rack_whose_datastore_hangs_fails_over_and_returns(level):
+    world, asked, owner, key = one_rack()
+    owner.pause_store(True)
+    world.run(5)
+    assert not any(owner.readable.values())
+    assert [ask(one, "APPEND", key, "+", level=level) for one in (asked, owner)] == [6, 7]
+    assert [ask(one, "GET", key, level=level) for one in (asked, owner)] == [b"first++"] * 2
+    owner.pause_store(False)
+    assert ask(owner, "APPEND", key, "+", level=level) == 8
+    settled(world)
+    assert ask(asked, "GET", key, level=level) == b"first+++"
+
+
+def test_a_write_that_was_in_flight_when_a_single_rack_hung_is_executed_once():
+    world, machine, other = datacenters()
+    replies = []
+    machine.pause_store(True)
+    send(machine, (b"INCR", b"n"), "DC_QUORUM", lambda _, reply: replies.append(reply))
+    assert world.run(4.5, lambda: machine.node.coordinators[0].leader == "")
+    machine.pause_store(False)
+    settled(world)
+    assert (replies, ask(other, "GET", "n")) == ([1], b"1")
+
+
 def test_requests_in_flight_do_not_wait_for_the_absent_node_of_a_single_rack():
     world, asked, owner, key = one_rack()
     partition(world, [owner.member])
