@@ -218,6 +218,9 @@ class Coordinator:
             elif forwarding.stand_in(unsent[0], keys, has_no_data):
                 unsent.popleft()
                 self._set_in_sync(self.in_sync)  # after a write, no replica here may answer reads
+            elif has_no_data and keys and forwarding.has_stand_in:  # it holds up only the requests for its keys
+                held.update(keys)
+                waiting.append(unsent.popleft())
             else:
                 break
         unsent.extendleft(reversed(waiting))

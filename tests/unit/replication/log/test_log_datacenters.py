@@ -275,6 +275,32 @@ def test_a_write_that_was_in_flight_when_a_single_rack_hung_is_executed_once():
     assert (replies, ask(other, "GET", "n")) == ([1], b"1")
 
 
+@pytest.mark.parametrize("down_s", [0.1, 3], ids=["it waits", "it is refused"])
+def test_a_request_that_cannot_fail_over_holds_up_only_its_own_keys(down_s):
+    world = started(0, 1, 1, remote=[(1, 2)])
+    machine = next(iter(world.machines.values()))
+    keys = [b"%d" % number for number in range(99)]
+    one, free = [key for key in keys if world.shard_index(key, "dc2") == 0][:2]
+    two = next(key for key in keys if world.shard_index(key, "dc2") == 1)
+    assert ask(machine, "SET", one.decode(), "5") == b"OK"
+    settled(world)
+    machine.stop_store()
+    world.run(down_s)
+    replies = {}
+    machine.pause(True)  # so the requests arrive in one turn
+    for words in ((b"RENAME", one, two), (b"GET", two), (b"INCR", free)):
+        send(machine, words, "DC_QUORUM", lambda _, reply, name=words[0]: replies.update({name: reply}))
+    machine.pause(False)
+    assert world.run(1, lambda: b"INCR" in replies)
+    assert replies.pop(b"INCR") == 1
+    machine.start_store()
+    settled(world)
+    if down_s < 1:
+        assert replies == {b"RENAME": b"OK", b"GET": b"5"}
+    else:
+        assert ["nothing was executed" in reply.text for reply in replies.values()] == [True, True]
+
+
 def test_requests_in_flight_do_not_wait_for_the_absent_node_of_a_single_rack():
     world, asked, owner, key = one_rack()
     partition(world, [owner.member])
