@@ -19,6 +19,10 @@ SEPARATES_KEYS: Final = (
 )
 STARTS_LOG: Final = "the cluster will run the replication log from now on, which costs more CPU time for each write"
 LOSES_WRITES: Final = "writes that only the lost nodes have are lost; never start these nodes again with their data"
+NAMES_NO_PEER: Final = (
+    "if the file of %s names no other node, replace its `tokens` with `join` after the change; otherwise it serves "
+    "alone after the loss of its disk, until another node reaches it"
+)
 TABLE_BYTES: Final = 40  # of a key in Redis' hash table, which its figure for the data set leaves out
 NEARLY_FULL: Final = 0.9
 MIB: Final = 1 << 20
@@ -157,6 +161,8 @@ def _warnings(wanted: ClusterMap, before: Layout, after: Layout) -> list[str]:
         for new in shards
     )
     warnings = [SEPARATES_KEYS] * is_split + [STARTS_LOG] * (not before.has_log) + [LOSES_WRITES] * bool(wanted.lost)
+    if len(before.nodes) == 1:
+        warnings += [NAMES_NO_PEER % one.address for one in before.nodes.values()]
     for name, shards in sorted(after.shards.items()):
         racks = len(shards[0].members)
         if racks < min(3, len(before.shards[name][0].members) if name in before.shards else 0):

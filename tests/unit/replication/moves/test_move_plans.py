@@ -120,6 +120,14 @@ def test_a_plan_shows_that_the_remaining_node_has_too_little_memory(max_mib, evi
     assert (text in " ".join(plan["warnings"])) == (outcome == "warning")
 
 
+@pytest.mark.parametrize(("racks", "warns"), [(1, True), (2, False)])
+def test_a_plan_asks_to_name_a_peer_in_the_file_of_a_single_node(racks, warns):
+    current = ClusterMap(1, 1, 0, even(racks, 1))
+    facts = facts_of(current)
+    wanted = review.reviewed(current, Changes(add=("new:1",)), facts, (), SPACE, 7)
+    assert (review.NAMES_NO_PEER % "n0.0:1" in review.described(current, wanted, facts, SPACE)["warnings"]) == warns
+
+
 def test_the_last_replica_of_a_shard_cannot_be_declared_lost():
     current = ClusterMap(1, 1, 0, even(2, 2))
     lost = planner.selected(current.nodes, ["n0.0:1", "n1.0:1"])
