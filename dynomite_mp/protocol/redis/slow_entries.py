@@ -79,14 +79,15 @@ def matches(logged: Sequence[Logged], late: Sequence[Late]) -> list[Late | None]
     for one in late:
         if (same := by_subject.get(_subject(one.words))) is not None:
             same.append(one)
-    found: list[Late | None] = []
-    for entry in logged:
+    found: list[Late | None] = [None] * len(logged)
+    for place, entry in sorted(enumerate(logged), key=lambda item: item[1].id):  # as they ran, like the requests
         same = by_subject[_subject(entry.words)]
         close = [one for one in same if one.took_us >= entry.took_us and abs(one.at_s - entry.at_s) <= CLOCKS_S]
-        best = min(close, key=lambda one: (not _is_same(one.words, entry.words), one.at_s), default=None)
+        # A wrapper appends arguments to a script, so a request with fewer of them looks the same too.
+        best = min(close, key=lambda one: (-len(one.words) * _is_same(one.words, entry.words), one.at_s), default=None)
         if best is not None:
             same.remove(best)
-        found.append(best)
+        found[place] = best
     return found
 
 
