@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
-from dynomite_mp.cli import recover
+from dynomite_mp.cli import commands, recover
 from dynomite_mp.metrics.recovery import BEFORE_SWITCH, LAST_COPIES, _change
 
 NODE = "10.0.0.2:8101"
@@ -22,7 +22,7 @@ def test_the_question_names_what_a_topology_change_gives_up(monkeypatch, topolog
     monkeypatch.setattr(recover, "load", lambda _conf: None)
     monkeypatch.setattr(recover, "cluster_name", lambda _config: "shop")
     monkeypatch.setattr(recover, "request", lambda *_: state)
-    result = CliRunner().invoke(recover.recover, [*words, "--conf", __file__, "--yes"])
+    result = CliRunner().invoke(commands, ["recover", *words, "--conf", __file__, "--yes"])
     assert result.exit_code == 0, result.output
     loss, question = result.stderr.splitlines()
     assert loss == f"this gives up {gives_up}"
