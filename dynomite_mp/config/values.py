@@ -279,9 +279,9 @@ def size_bytes(*, low: int = 0, high: int = MAX_SIZE_BYTES, power_of_two: bool =
 
 
 def read_memory_limit(text: str) -> int:
-    """0 for none, or a size. An empty server takes about 1 MiB, so below that it would refuse or evict every key."""
+    """0 for none, or a size. Every empty server takes more than 512 KiB, so up to that it would store no key."""
     value = size_bytes()(text)
-    if 0 < value < SIZE_UNITS["mb"]:
+    if 0 < value <= 512 * SIZE_UNITS["kb"]:
         raise InvalidValue(f"is only {value} bytes, which holds no key", "write a unit, such as 512mb or 4gb")
     return value
 

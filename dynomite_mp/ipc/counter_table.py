@@ -223,6 +223,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _latest("cluster_map_version", "version of the cluster map; 0: there is none yet"),
     _latest("topology_changing", "1 while this node takes part in a topology change or deletes keys after one"),
     _latest("outside_cluster", "1 while this node is no member of the cluster, or is being removed"),
+    _latest("datastore_refused", "1 while this node keeps away from a datastore that is another node's"),
     _latest("cannot_serve", "1 while this node reaches too few replicas for its clients, or is out of service"),
     _latest("replicas_synced", "1 while this node's replicas count towards the quorums of their shards"),
     _count("topology_swaps", "topology changes applied", _WORKERS),

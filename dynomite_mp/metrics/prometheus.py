@@ -169,6 +169,7 @@ METRICS: Final[Mapping[str, str]] = {
     "cluster_map_version": "cluster_map_version",
     "topology_changing": "topology_changing",
     "outside_cluster": "outside_cluster",
+    "datastore_refused": "datastore_refused",
     "cannot_serve": "cannot_serve",
     "replicas_synced": "replicas_synced",
     "topology_swaps": "topology_swaps",

@@ -35,6 +35,7 @@ OLDEST: Final = (1, 6, 10)
 """The first version whose meta commands have their final form."""
 SOME_TIME_MS: Final = 1 << 52  # stands for any expiry: datastores report it in seconds, each by its own clock
 LISTED: Final = re.compile(rb"key=(\S+) [^\n]*\n")
+LISTED_RECORD: Final = re.compile(rb"%FFdyno%3Alog%3A\S+%20record(?= )")
 LISTED_PER_S: Final = 20_000  # the lowest expected rate of a key listing
 LISTS_MOST: Final = 8
 BUSY_S, BUSY_TIMES = 0.25, 240  # retries while the LRU crawler is busy
@@ -129,6 +130,14 @@ class Memcache:
             return f"it is memcached {version}; several racks need {'.'.join(map(str, OLDEST))}"
         told = yield from statistics(b" settings")
         return "; ".join(why for name, why in NEEDED_SETTINGS.items() if told.get(name) == b"no")
+
+    def stored_positions(self) -> Question[list[bytes]]:
+        settings = yield from statistics(b" settings")
+        if b"no" in (settings.get(b"lru_crawler"), settings.get(b"dump_enabled")) or not (yield from self.count()):
+            return []
+        keys = [unquote_to_bytes(bytes(one)) for one in LISTED_RECORD.findall((yield from self._listing()))]
+        replies = (yield Requests([items.peek(key) for key in keys], len(keys))) if keys else []
+        return [item.value[: item.flags] for reply in replies if (item := items.item_in(reply, 0))]
 
     def count(self) -> Question[int]:
         return int((yield from statistics())[b"curr_items"])

@@ -39,7 +39,9 @@ from dynomite_mp.datastore.redis.asking import (
 )
 from dynomite_mp.datastore.redis.hidden import visible
 from dynomite_mp.datastore.redis.joined_values import JOINED, joined
+from dynomite_mp.datastore.redis.script_journal import record_in
 from dynomite_mp.errors import Fate
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.element_cursors import MARK_BITS, RESTART, mark_of
 from dynomite_mp.protocol.redis.refusals import fate
@@ -146,6 +148,15 @@ class Redis:
         if isinstance(described, list) and any(described):
             return TEXT_CURSORS if cursors == [NUMERIC_CURSORS.encode(), b"no"] else ""
         return f"it is Redis {version}; several racks need Redis {'.'.join(map(str, OLDEST))} or Valkey"
+
+    def stored_positions(self) -> Question[list[bytes]]:
+        cursor = b"0"
+        while True:
+            (page,) = yield from ask_all([("SCAN", cursor, "MATCH", RESERVED + b"*", "COUNT", CHUNK)])
+            cursor, keys = page if isinstance(page, list) else (b"0", ())
+            values = yield from ask_all([("GET", key) for key in keys])
+            if (found := [record_in(one, bool) for one in values if isinstance(one, bytes)]) or cursor == b"0":
+                return found
 
     def ignores_databases(self) -> Question[bool]:
         (reply,) = yield from ask_all([("SELECT", NO_SUCH_DATABASE)])

@@ -72,6 +72,7 @@ class LocalCopy:
         self.commit = entry_of(newest[0]).commit if newest else 0
         self.refusal = ""  # the datastore's last reason not to apply a write
         self.clock_ms = self.expired_ms = 0  # see Record
+        self.cluster: bytes | None = None  # see Record
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
         self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
@@ -229,7 +230,7 @@ class LocalCopy:
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
-            self.ballot.clock_ms, self.log.term if seq > self.log.last else term,
+            self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:

@@ -44,6 +44,8 @@ class Record(NamedTuple):
     """The ballot's `clock_ms` when this record was written. If that is another one now, the record predates a jump."""
     previous_term: int | None = None
     """That of `previous`. A snapshot of another history may have the same sequence number."""
+    cluster: bytes | None = None
+    """The `cluster_name` of the node that wrote it, which may be empty. None: unknown."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 

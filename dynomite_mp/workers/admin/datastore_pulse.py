@@ -21,7 +21,8 @@ from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.metrics.report import node_id
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.links.store_stream import connection_name, open_store
+from dynomite_mp.workers.links.security import SECURITY
+from dynomite_mp.workers.links.store_stream import connection_name, open_store, single_connection_name
 
 log = logging.getLogger("dynomite_mp.admin")
 
@@ -94,8 +95,11 @@ class DatastorePulse:
                 await asyncio.sleep(PING_S)
 
     def _name(self) -> str:
-        """Nodes without peers have no name, because several of them may serve one datastore."""
+        """Nodes without peers tell only their cluster, because several of them may serve one datastore."""
         context, topology = self._context, self._source.view.topology
         has_names = context.config.datastore is not None and context.dialect.connections
-        is_named = has_names and any(not node.is_local for node in topology.nodes()) and self._source.uses_datastore()
-        return connection_name(context.node_id, topology.local.address) if is_named else ""
+        if not (has_names and self._source.uses_datastore()):
+            return ""
+        if all(node.is_local for node in topology.nodes()):
+            return single_connection_name(SECURITY.identity.names[0])
+        return connection_name(context.node_id, topology.local.address)

@@ -1,8 +1,10 @@
 """Finds out whether a datastore under `servers` is another node's, before this node first uses it.
 
-A stored position cannot show that: a new node may as well have lost its own data_dir. So each node of a cluster names
-one of its connections (workers.admin.datastore_pulse), and a newcomer looks for such a name. That also finds the nodes
-of other clusters. Where a datastore lists no connections, only the profiles of the node's own peers can tell.
+    connection names   each running node names one of its connections (workers.admin.datastore_pulse)
+    stored positions   each names its cluster, so they also protect a stopped cluster, and memcached
+    profiles of peers  tell the nodes of one cluster apart, where a datastore lists no connections
+
+A position of the node's own cluster proves nothing, because the node may have lost its data_dir.
 
 Invariant: the log does not connect to a datastore that is new to the node until the datastore and the peers were asked.
 """
@@ -11,12 +13,22 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
-from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.datastore.interface import DatastoreTrouble
+from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Requests, answer
+from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
+from dynomite_mp.workers.io.log.files import log_directory, log_ids_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
-from dynomite_mp.workers.links.store_stream import connection_name, node_of_connection, replies_to
+from dynomite_mp.workers.links.security import SECURITY
+from dynomite_mp.workers.links.store_stream import (
+    cluster_of_connection,
+    connection_name,
+    node_of_connection,
+    replies_to,
+)
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -27,13 +39,17 @@ IDLE_S: Final = 10  # a running node uses its named connection every second; tha
 
 
 class DatastoreCheck:
-    """`identify()` lets `placement` learn the datastore's id. `on_end()` hears that `is_pending` has become false."""
+    """`identify()` lets `placement` learn the datastore's id. `on_end()` hears that `is_pending` has become false.
+
+    `compares_cluster` is false for a node that may have stored keys here without recording the address.
+    """
 
     def __init__(
         self, context: WorkerContext, placement: PlacementWatch, identify: Callable[[], Awaitable[None]],
-        on_end: Callable[[], None], *, is_new: bool,
+        on_end: Callable[[], None], *, is_new: bool, compares_cluster: bool,
     ) -> None:  # fmt: skip
         self._context, self._placement, self._identify, self._on_end = context, placement, identify, on_end
+        self._compares_cluster = compares_cluster
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
@@ -54,6 +70,10 @@ class DatastoreCheck:
             if not self._placement.is_in_cluster(user):
                 return  # for good, or this node would take the datastore when the other one restarts
             await asyncio.sleep(AGAIN_S)
+        if self._compares_cluster and (cluster := await self._other_cluster(store)) is not None:
+            self._placement.note_cluster(cluster)
+            self.has_asked.set()
+            return
         self._placement.note_user("")
         self.has_asked.set()
         if self._context.node_boot > 1:  # at its first start, a node meets its peers before it starts a log
@@ -69,27 +89,69 @@ class DatastoreCheck:
         while True:
             try:
                 names = await self._names(store)
-            except (OSError, DatastoreUnreachable) as problem:  # the io worker's own link reports it
+            except OSError as problem:  # the io worker's own link reports it
                 log.debug("the datastore's connections cannot be listed yet: %s", problem)
                 await asyncio.sleep(POLL_S)
                 continue
             own = connection_name(self._context.node_id, "")
             return next(filter(None, (node_of_connection(one) for one in names if not one.startswith(own))), "")
 
+    async def _other_cluster(self, store: DatastoreAddress) -> str | None:
+        """Return the name of another cluster that the datastore belongs to, or None. Wait for the datastore."""
+        while True:
+            try:
+                names = [*filter(None, map(cluster_of_connection, await self._names(store)))]
+                names += await self._stored_clusters(store)
+            except OSError as problem:
+                log.debug("the datastore's positions cannot be read yet: %s", problem)
+                await asyncio.sleep(AGAIN_S)
+                continue
+            return next((name for name in names if name not in SECURITY.identity.names), None)
+
+    async def _stored_clusters(self, store: DatastoreAddress) -> list[str]:
+        """Leave out the logs that this node has, because the cluster may have been renamed since their last entry."""
+        dialect, exchange = self._context.dialect, partial(self._exchange, store)
+        try:
+            stored = await answer(dialect.stored_positions(), lambda asked: answer(dialect.directly(asked), exchange))
+            records = list(filter(None, map(record_in, stored)))
+        except (Refused, DatastoreUnreachable, DatastoreTrouble) as problem:
+            log.info("the datastore does not show which cluster it belongs to: %s", problem)
+            return []
+        own = log_ids_in(log_directory(self._context.data_dir))
+        names = (one.cluster for one in records if one.log_id and one.log_id not in own)
+        return [name.decode(errors="replace") for name in names if name is not None]
+
     async def _names(self, store: DatastoreAddress) -> list[str]:
         dialect = self._context.dialect
         if not dialect.connections:
             return []
-        replies: list[Any] = []
-        stream = replies_to(dialect.ping + dialect.connections, store, dialect, yields_errors=True)
         try:
-            async with asyncio.timeout(ANSWER_S), contextlib.aclosing(stream):
-                while len(replies) < 2:
-                    replies += await anext(stream)
-        except (OSError, DatastoreUnreachable):
-            if not replies:
-                raise
-            replies.append(None)  # a proxy closes the connection at a command that it does not know
-        if isinstance(replies[0], Exception):
-            raise DatastoreUnreachable(str(replies[0]))
-        return dialect.connection_names(replies[1], IDLE_S)
+            (reply,) = await self._exchange(store, Requests((dialect.connections,), 1))
+        except Refused:
+            return []
+        return dialect.connection_names(reply, IDLE_S)
+
+    async def _exchange(self, store: DatastoreAddress, asked: Requests) -> list[Any]:
+        """Raise OSError if the datastore is not ready, and Refused if it closes the connection after a ping.
+
+        A proxy closes the connection at a command that it does not know.
+        """
+        await asyncio.sleep(asked.pause_s)
+        try:
+            (pong,) = await self._replies(store, Requests((self._context.dialect.ping,), 1))
+        except DatastoreUnreachable as problem:
+            pong = problem
+        if isinstance(pong, Exception):
+            raise ConnectionError(str(pong))
+        try:
+            return await self._replies(store, asked)  # memcached lists no keys behind another command
+        except (ConnectionResetError, DatastoreUnreachable) as problem:
+            raise Refused(str(problem)) from None
+
+    async def _replies(self, store: DatastoreAddress, asked: Requests) -> list[Any]:
+        replies: list[Any] = []
+        stream = replies_to(b"".join(asked.payloads), store, self._context.dialect, yields_errors=True, is_check=True)
+        async with asyncio.timeout(ANSWER_S + asked.patience_s), contextlib.aclosing(stream):
+            while len(replies) < asked.replies:
+                replies += await anext(stream)
+        return replies

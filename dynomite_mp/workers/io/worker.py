@@ -171,6 +171,7 @@ class IoWorker(Worker):
         is_redis = self.config.data_store is DataStore.REDIS
         self._dispatcher = Dispatcher(*parts, self._watch, context.data_dir) if is_redis else MemcacheDispatcher(*parts)
         self._dispatcher.context.is_moving = lambda: self._moves.is_moving()
+        self._dispatcher.context.has_objection = lambda: self._moves.has_objection()
         self._configure(self.config)
 
     def _open_relay(self) -> Relay:

@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import AsyncGenerator
+from dataclasses import dataclass
 from typing import Any, Final
+from urllib.parse import quote, unquote
 
 from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.datastore.question import DatastoreUnreachable
@@ -12,6 +14,21 @@ from dynomite_mp.workers.links.security import SECURITY
 
 READ_BYTES: Final = 256 * 1024
 NAME_PREFIX: Final = "dynomite-mp/"
+SINGLE_PREFIX: Final = "dynomite-mp-single/"
+
+
+@dataclass
+class Access:
+    """Whether this process keeps away from the datastore, because it is another node's (io.datastore_check)."""
+
+    is_refused: bool = False
+
+    def check(self) -> None:
+        if self.is_refused:
+            raise DatastoreUnreachable("the datastore is another node's", "see dynomite-mp status")
+
+
+ACCESS: Final = Access()
 
 
 def connection_name(node_id: int, address: str) -> str:
@@ -24,8 +41,22 @@ def node_of_connection(name: str) -> str:
     return name.removeprefix(NAME_PREFIX).partition("/")[2] if name.startswith(NAME_PREFIX) else ""
 
 
-async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Open a connection to the datastore, and log in."""
+def single_connection_name(cluster: str) -> str:
+    """Return the name by which other nodes see that a node without peers uses a datastore for this cluster."""
+    return SINGLE_PREFIX + quote(cluster) if cluster else ""
+
+
+def cluster_of_connection(name: str) -> str:
+    """Return the cluster in a `single_connection_name`, or "" for any other name."""
+    return unquote(name.removeprefix(SINGLE_PREFIX)) if name.startswith(SINGLE_PREFIX) else ""
+
+
+async def open_store(
+    address: DatastoreAddress, dialect: Dialect, *, is_check: bool = False
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Open a connection to the datastore, and log in. `is_check`: it only finds out whose the datastore is."""
+    if not is_check:
+        ACCESS.check()
     where = address.address
     reader, writer = await Destination(where, *SECURITY.datastore_context()).open(READ_BYTES)
     if login := dialect.login(address.user, address.password):
@@ -42,10 +73,10 @@ async def open_store(address: DatastoreAddress, dialect: Dialect) -> tuple[async
 
 
 async def replies_to(
-    asked: bytes, store: DatastoreAddress, dialect: Dialect, *, yields_errors: bool = False
+    asked: bytes, store: DatastoreAddress, dialect: Dialect, *, yields_errors: bool = False, is_check: bool = False
 ) -> AsyncGenerator[list[Any], None]:
     """Send `asked` on a new connection, and yield the replies as they arrive. It always ends with an exception."""
-    reader, writer = await open_store(store, dialect)
+    reader, writer = await open_store(store, dialect, is_check=is_check)
     try:
         writer.write(asked)
         parser = dialect.replies()

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.datastore.question import DatastoreUnreachable, Question, Requests, answer
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
+from dynomite_mp.workers.links.store_stream import ACCESS, READ_BYTES, open_store
 
 ANSWER_S: Final = 10.0
 REPLIES_PER_S: Final = 100  # lowest rate allowed for in the timeout of a large batch
@@ -47,6 +47,7 @@ class StoreClient:
     async def _exchange(self, asked: Requests) -> list[Any]:
         if self._address is None:
             raise DatastoreUnreachable("no datastore is known")
+        ACCESS.check()
         if asked.pause_s:
             await asyncio.sleep(asked.pause_s)
         try:

@@ -23,6 +23,7 @@ from dynomite_mp.compat.switch import Phase
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.replication.log.shards import shard_counts
@@ -31,6 +32,7 @@ from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.cluster_view import ClusterViews, token_of
 from dynomite_mp.workers.links.peer_cipher import secured_by
 from dynomite_mp.workers.links.peer_link import PEER_SETTING
+from dynomite_mp.workers.links.store_stream import ACCESS
 from dynomite_mp.workers.replication.cluster_scan import ClusterScan
 from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
 from dynomite_mp.workers.replication.peer_poll import PeerPoll
@@ -62,6 +64,7 @@ class ReplicationWorker(Worker):
             deadline_ms=config.peer_timeout_ms(same_datacenter=False, write=True),
             data_store=config.data_store,
         )
+        self._node_slab = Slab.open(context.slab_name) if context.config.datastore is not None else None
         self.calls = PeerCalls(self._loop, context.port.slab, self._ways)
         self._syncs: list[asyncio.Task[None]] = []
         self._file_sync = file_sync_of(context)
@@ -166,6 +169,7 @@ class ReplicationWorker(Worker):
         self._peer_poll.tick()
         alerts = tuple(one.alert for one in (self._log_sync, self._file_sync) if one is not None and one.alert)
         bulletin = Bulletin((), self._peer_poll.rows(), repairs=self.repairs.rows(), alerts=alerts)
+        ACCESS.is_refused = self._node_slab is not None and bool(self._node_slab.totals().get("datastore_refused"))
         self.slab.post(encode(bulletin if self._fanout is None else self._fanout.report(bulletin)))
 
     def drain_ring(self, sender: Endpoint, ring: SpscRing) -> int:

@@ -1,9 +1,18 @@
 """A node keeps out of datastores and databases that are not its own."""
 
+import contextlib
+import shutil
+import socket
+import subprocess
+
+import pytest
+
 from dynomite_mp.workers.io.moves.worker_moves import read_stored
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import Cluster
-from tests.kit.nodes import wait_for
+from tests.kit.nodes import CLIENT_PORT, STORE_PORT, wait_for
+
+DELETES_POSITIONS = r"return redis.call('DEL', unpack(redis.call('KEYS', '\255dyno:log:*')))"  # as in the manual
 
 
 def servers_of(store):
@@ -29,6 +38,69 @@ def test_a_new_cluster_leaves_the_datastore_of_a_running_one_alone(nodes):
         copy.logged(f"it has the same datastore as {owner.host}", 60)
         assert "another node's datastore" in str(wait_for(lambda: copy.call("DEL", "k"), 30))
         assert ask(store, "GET", "k") == b"v" and "another client has changed" not in owner.log()
+
+
+def refuses_all(node, *commands):
+    node.logged("its datastore belongs to the cluster 'production'", 60)
+    return all("another node's datastore" in str(wait_for(lambda one=one: node.call(*one), 30)) for one in commands)
+
+
+def test_the_datastore_of_a_stopped_cluster_is_refused_until_its_positions_are_deleted(nodes):
+    owner, _ = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="production")
+    with kit.server() as store:
+        owner.conf["servers"] = servers_of(store)
+        Cluster(made).start()
+        wait_for(lambda: owner.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        for node in made:
+            node.stop()
+        copy = nodes.make(cluster_name="staging", servers=servers_of(store))
+        copy.start(wait=False)
+        keyless = ("FLUSHALL",), ("DBSIZE",), ("KEYS", "*"), ("SCAN", 0), ("RANDOMKEY",), ("SWAPDB", 0, 1)
+        others = ("SCRIPT", "FLUSH"), ("FUNCTION", "FLUSH"), ("EVAL", "return redis.call('FLUSHALL')", 0), ("DEL", "k")
+        assert refuses_all(copy, *keyless, *others, ("CONFIG", "SET", "notify-keyspace-events", "KEA"))
+        copy.stop()
+        renamed = nodes.start(cluster_name=["shop", "production"], servers=servers_of(store))
+        wait_for(lambda: renamed.call("GET", "k") == b"v", 30, "the key")
+        renamed.stop()
+        assert ask(store, "EVAL", DELETES_POSITIONS, 0) == 1
+        copy.start()
+        wait_for(lambda: copy.call("GET", "k") == b"v", 30, "the key")
+
+
+def test_single_nodes_share_a_datastore_only_within_a_cluster(nodes):
+    with kit.server() as store:
+        nodes.start(cluster_name="production", servers=servers_of(store)).call("SET", "k", "v")
+        wait_for(lambda: b"name=dynomite-mp-single/" in ask(store, "CLIENT", "LIST"), 30, "the owner's connection")
+        copy = nodes.make(cluster_name="staging", servers=servers_of(store))
+        copy.start(wait=False)
+        assert nodes.start(cluster_name="production", servers=servers_of(store)).call("GET", "k") == b"v"
+        assert refuses_all(copy, ("FLUSHALL",), ("DEL", "k"))
+
+
+def say(host, port, line):
+    with contextlib.suppress(OSError), socket.create_connection((host, port), 10) as link:
+        link.sendall(line + b"\r\n")
+        return link.recv(1000)
+    return b""
+
+
+@pytest.mark.skipif(not shutil.which("memcached"), reason="memcached is not installed")
+def test_a_new_cluster_leaves_the_memcached_of_another_alone(nodes):
+    owner, _ = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="production", data_store="memcache")
+    owner.conf["servers"] = servers = [f"{owner.host}:{STORE_PORT}:1"]
+    with subprocess.Popen(["memcached", "-l", owner.host, "-p", str(STORE_PORT), "-u", "nobody"]) as store:
+        try:
+            Cluster(made).start()
+            wait_for(lambda: say(owner.host, CLIENT_PORT, b"set k 0 0 1\r\nv") == b"STORED\r\n", 30, "a write")
+            wait_for(lambda: b"VALUE" in say(owner.host, STORE_PORT, b"get k"), 30, "the item")
+            copy = nodes.make(cluster_name="staging", data_store="memcache", servers=servers)
+            copy.start(wait=False)
+            copy.logged("its datastore belongs to the cluster 'production'", 60)
+            reply = wait_for(lambda: say(copy.host, CLIENT_PORT, b"flush_all"), 30)
+            assert reply.startswith(b"SERVER_ERROR") and b"another node's datastore" in reply
+            assert b"VALUE" in say(owner.host, STORE_PORT, b"get k")
+        finally:
+            store.kill()
 
 
 def test_nodes_with_swapped_datastores_serve_no_keys(nodes):

@@ -19,5 +19,10 @@ def test_a_size_without_its_unit_gets_a_warning():
     assert warning.endswith("write 4096mb")
 
 
+def test_a_memory_limit_at_which_redis_stores_a_few_keys_gets_only_a_warning():
+    (warning,) = build(BASE | {"datastore_maxmemory_bytes": "1m"}).warnings
+    assert "1000000 leaves room for few keys" in warning
+
+
 def test_usual_values_get_none():
     assert not build(BASE | {"timeout": "400", "datastore_sync_ms": "50", "drain_timeout_ms": "0"}).warnings

@@ -78,6 +78,7 @@ class CommandContext:
         self.is_member = True
         self.successors: list[Member] = []  # where clients should go, if this node is no member and knows the map
         self.is_moving: Callable[[], bool] = lambda: False  # whether a topology change is copying keys
+        self.has_objection: Callable[[], bool] = lambda: False  # see PlacementWatch.objection
         self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter

@@ -152,6 +152,8 @@ class MemcacheDispatcher:
     async def _flush(self, session: Session, delay_s: int) -> bytes:
         context = self.context
         audit.write(session, "flush_all", [b"flush_all", b"%d" % delay_s])
+        if context.has_objection():
+            return error_line("other_placement")
         if context.is_alone:
             return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if context.conversations.is_logged and not delay_s:

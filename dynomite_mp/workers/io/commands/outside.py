@@ -1,4 +1,4 @@
-"""What a node that knows the cluster map and is no member tells its clients.
+"""What a node tells its clients if it is no member of the cluster map, or objects to its settings or its datastore.
 
 The data path refuses requests with keys at such a node. This module covers the requests that would seem to succeed.
 
@@ -20,6 +20,7 @@ WITH_CHANNEL: Final = frozenset({"publish", "spublish", "ssubscribe"})
 REFUSED: Final = WITH_CHANNEL.union(
     ("subscribe", "psubscribe", "flushdb", "flushall", "dbsize", "keys", "scan", "randomkey")
 )
+OF_DATASTORE: Final = ("script|", "function|", "config|set", "config|resetstat", "monitor")
 
 
 class Outside:
@@ -30,6 +31,8 @@ class Outside:
 
     def refusal(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """Return MOVED or an error, or empty bytes if the request takes its usual way."""
+        if self._context.has_objection() and (row.access != "none" or row.name.startswith(OF_DATASTORE)):
+            return error_line("other_placement")
         if not self._context.successors:
             return b""
         keys = words[1:2] if row.name in WITH_CHANNEL else ()

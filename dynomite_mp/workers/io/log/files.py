@@ -35,7 +35,9 @@ from typing import Final
 
 from dynomite_mp import page_cache
 from dynomite_mp.checked_files import UNREADABLE, content_of
+from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 from dynomite_mp.workers.io.log.scratch import ScratchFile
 
@@ -57,6 +59,15 @@ def log_directory(data_dir: Path) -> Path:
 def shards_in(directory: Path) -> list[str]:
     """The log's folder has a common name, so it may also hold other programs' files. Those are never deleted."""
     return [path.name for path in directory.glob("*") if path.is_dir() and SHARD_NAME.fullmatch(path.name)]
+
+
+def log_ids_in(directory: Path) -> set[int]:
+    """Return the ids of the logs whose ballots can be read."""
+    found = set()
+    for name in shards_in(directory):
+        with contextlib.suppress(OSError, DatastoreTrouble):
+            found |= {ballot.log_id} if (ballot := ballot_in(content_of(directory / name / "ballot"))) else set()
+    return found
 
 
 @dataclass(slots=True)

@@ -37,6 +37,7 @@ from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
+from dynomite_mp.workers.links.security import SECURITY
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -118,6 +119,7 @@ class LogService:
         self._me = member_of(topology.local)
         self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
         self.node = LogNode(self._me, shards, self, self._limits, self._mark.has_crashed, _remote_shards(topology))
+        self._note_name()
         with contextlib.suppress(OSError):  # the replicas stay closed and report it, and the coordinators serve
             self._claim_files()
         self._log_path.connect(self, self._map.ends, self._map.indexes, self.node.coordinators, self.node.outboxes)
@@ -133,6 +135,11 @@ class LogService:
         """See StoreLink.suspend. To be called again after `swap`, which may make new links."""
         for link in self._links.values():
             link.suspend(is_suspended)
+
+    def _note_name(self) -> None:
+        """A reload can change the cluster's name."""
+        for replica in self.node.replicas.values():
+            replica.copy.cluster = SECURITY.identity.names[0].encode()
 
     def _claim_files(self) -> None:
         for replica in self.node.replicas.values():
@@ -369,6 +376,7 @@ class LogService:
         return owned, others
 
     def rows(self) -> tuple[ReplicaRow, ...]:
+        self._note_name()
         evicts = any(replica.copy.datastore.evicts for replica in self.node.replicas.values())
         self._log_path.sample_mask = SAMPLED_READS - 1 if evicts else 2**64 - 1
         self._context.port.slab.set_gauge("log_outbox_writes", sum(one.outbox.writes for one in self.node.coordinators))

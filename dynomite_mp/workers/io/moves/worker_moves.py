@@ -26,6 +26,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.peer_link import PeerLink
+from dynomite_mp.workers.links.store_stream import ACCESS
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -88,13 +89,19 @@ class WorkerMoves:
         if context.index == 0 and obstacle is not None:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
         self._logs, is_new = logs, not self._has_used_datastore()
+        stored = self._stored()
+        is_upgraded = bool(stored.hashing) and not stored.datastore_address
         self._check = DatastoreCheck(
-            context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new
-        )
+            context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
+            compares_cluster=obstacle is not None and not is_upgraded,
+        )  # fmt: skip
 
     @property
     def shares_datastore(self) -> bool:
         return self._placement.shares_datastore
+
+    def has_objection(self) -> bool:
+        return bool(self._placement.objection)
 
     @property
     def serves_keys(self) -> bool:
@@ -145,7 +152,10 @@ class WorkerMoves:
         is_outvoted = bool(self._placement.objection)
         self._logs.suspend(self.shares_datastore or self._check.is_pending)
         self.suspend_datastore(self.shares_datastore)
+        ACCESS.is_refused = self.shares_datastore
+        self._context.port.slab.set_gauge("datastore_refused", self.shares_datastore)
         if self._keeper is not None:
+            self._keeper.may_claim = not self._check.is_pending
             self._keeper.set_outvoted(is_outvoted)
         else:
             self._path.answers.set_gate(MISPLACES if is_outvoted else OPEN if self._views.is_member else NO_MEMBER)
@@ -197,6 +207,7 @@ class MapKeeper:
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = self._is_outvoted = False
+        self.may_claim = True  # false until the node knows that the datastore is no other node's
         self._local_key: bytes | None = None  # one that a change of the settings has hidden; None: not searched yet
         self._changed_s = time.monotonic()
         self._writes = 0  # the count of write requests when the node was last found empty
@@ -276,7 +287,7 @@ class MapKeeper:
 
     def pin(self) -> None:
         mover, node, store = self._mover, self.service.log, self._mover.store
-        if not mover.is_member or self.service.refuses:
+        if not mover.is_member or self.service.refuses or not self.may_claim:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
         has_new_writes = self._context.port.slab.get(WRITES) > self._writes

@@ -27,6 +27,7 @@ class PlacementWatch:
         self._datastore = ""
         self._datastores: set[str] = set()  # a peer's profile may be from before a restart of the datastore
         self._address = self._user = ""
+        self._cluster: str | None = None
 
     @property
     def has_tried_peers(self) -> bool:
@@ -39,6 +40,11 @@ class PlacementWatch:
     def note_user(self, address: str) -> None:
         """Note the address of another node that is connected to the datastore, or "" if there is none."""
         self._user = address
+        self._judge()
+
+    def note_cluster(self, name: str) -> None:
+        """Note that the datastore belongs to another cluster, whose name may be empty."""
+        self._cluster = name
         self._judge()
 
     def note_datastore(self, datastore_id: str) -> None:
@@ -73,7 +79,15 @@ class PlacementWatch:
                 f"this node serves no keys, because it has the same datastore as {user}; give each node its"
                 " own server under `servers`, and restart the node whose file was wrong"
             )
-        if (bool(objection), bool(user)) != (bool(self.objection), self.shares_datastore):
-            self.objection, self.shares_datastore = objection, bool(user)
+        elif self._cluster is not None:
+            whose = f"the cluster {self._cluster!r}" if self._cluster else "a cluster without a name"
+            objection = (
+                f"this node serves no keys, because its datastore belongs to {whose}; correct `servers` or"
+                " cluster_name, and restart this node. If the datastore is a copy for this cluster, first delete its"
+                " stored positions, as the manual's page on safeguards describes"
+            )
+        is_shared = bool(user) or self._cluster is not None
+        if (bool(objection), is_shared) != (bool(self.objection), self.shares_datastore):
+            self.objection, self.shares_datastore = objection, is_shared
             log.log(logging.ERROR if objection else logging.INFO, "%s", objection or "this node serves keys again")
             self._on_change()
