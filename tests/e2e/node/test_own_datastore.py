@@ -67,6 +67,26 @@ def test_the_datastore_of_a_stopped_cluster_is_refused_until_its_positions_are_d
         wait_for(lambda: copy.call("GET", "k") == b"v", 30, "the key")
 
 
+def test_only_its_own_cluster_takes_a_datastore_with_a_new_data_dir(nodes):
+    owner, _ = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="production")
+    copy, peer = copies = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, cluster_name="staging")
+    with kit.server() as store:
+        owner.conf["servers"] = copy.conf["servers"] = servers_of(store)
+        Cluster(made).start()
+        wait_for(lambda: owner.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        owner.stop()
+        before = ask(store, "INFO", "persistence").split(b"rdb_changes_since_last_save:")[1].split()[0]
+        for node in copies:
+            node.start(wait=False)
+        assert refuses_all(copy, ("FLUSHALL",), ("DBSIZE",))
+        assert wait_for(lambda: [peer.call("KEYS", "*")], 30) != [[b"k"]]
+        copy.stop(), peer.stop()
+        assert b"rdb_changes_since_last_save:%b\r" % before in ask(store, "INFO", "persistence")
+        shutil.rmtree(owner.directory / "data")
+        owner.start(wait=False)
+        wait_for(lambda: owner.call("SET", "k", "w") == b"OK" and ask(store, "GET", "k") == b"w", 60, "another write")
+
+
 def test_single_nodes_share_a_datastore_only_within_a_cluster(nodes):
     with kit.server() as store:
         nodes.start(cluster_name="production", servers=servers_of(store)).call("SET", "k", "v")
