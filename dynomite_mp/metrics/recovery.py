@@ -9,7 +9,7 @@ from dynomite_mp.metrics.survey import Survey
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
 BEFORE_SWITCH: Final = "the change, unless its switch may have been decided, and the writes that only those nodes have"
 AFTER_SWITCH: Final = "the writes that only those nodes have"
-LAST_COPIES: Final = "the last copies of the moved keys; first start a node for their shard, and import them"
+LAST_COPIES: Final = "the former owners' copies of the moved keys, which a shard that started empty has got back"
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
@@ -42,6 +42,9 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
 
 def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
     absent = topology.get("unreachable")
+    if not absent and (holders := topology.get("returning_keys")):
+        reason = f"{', '.join(holders)} sends moved keys again when their lost shard runs; start a node for it"
+        return {"reason": reason, "waits_for": [], "choices": []}
     if not absent and (holders := topology.get("last_copies")):
         reason = f"{', '.join(holders)} keeps moved keys that their new shard has lost"
         choice = {"option": "--accept-loss", "nodes": [], "gives_up": LAST_COPIES}

@@ -5,9 +5,10 @@ tolerates loss, duplication and reordering. A later release may append fields wi
 """
 
 from collections.abc import Sequence
+from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import Position, Write, pack, unpack
+from dynomite_mp.protocol.log.entries import Operation, Position, Write, pack, unpack
 from dynomite_mp.protocol.log.messages import known
 
 Epoch = tuple[int, str]
@@ -23,6 +24,14 @@ class Envelope(NamedTuple):
     """The sender's, as it knows it."""
     target: str
     """The id of the node that the sender's map has at the receiver's address; empty: none."""
+
+
+class Holding(IntEnum):
+    """How a shard's keys relate to those of the last switch, if there are several datacenters."""
+
+    OTHER_KEYS = 0  # it has started empty, or from keys without a position
+    SYNCED = 1  # it has got them by a full sync from another datacenter
+    ORIGINAL = 2
 
 
 class Report(NamedTuple):
@@ -55,6 +64,14 @@ class Report(NamedTuple):
     """The shards whose replica at this node has lost writes, or is being filled by another datacenter."""
     has_last_copies: bool = False
     """It keeps moved keys, because their new shard is lost or incomplete."""
+    returns_keys: bool = False
+    """It is sending those keys to their shard, or will when that has started empty."""
+    emptied: Sequence[str] = ()
+    """The shards that have started empty at this node, although a switch had given them keys."""
+    led: dict[str, int] = {}
+    """The Holding of each shard that it leads and serves."""
+    clock_us: int = 0
+    """With `positions`: the highest clock of its replicas' entries."""
 
 
 class Decided(NamedTuple):
@@ -146,6 +163,28 @@ class PartReceipt(NamedTuple):
     receipt: Sequence[Any]
 
 
+UnmergedEntry = tuple[int, int, Sequence[Operation], dict[bytes, int]]
+"""Origin, number, operations, and Entry.present."""
+
+
+class Unmerged(NamedTuple):
+    """Writes that a shard's log lacks, for its leader to merge."""
+
+    number: int
+    shard: str
+    source: int
+    """Writes with the same source are not concurrent."""
+    entries: Sequence[UnmergedEntry]
+    are_older: bool = False
+    """They are whole values from before the shard started empty."""
+
+
+class Merged(NamedTuple):
+    number: int
+    dropped: int
+    """The keys whose writes could not be merged."""
+
+
 class Survey(NamedTuple):
     """Asks for Facts, from which a change is planned."""
 
@@ -178,7 +217,7 @@ class Facts(NamedTuple):
 
 MESSAGES: Final[tuple[Any, ...]] = (
     Report, Decided, Prepare, Promise, Accept, Pull, Pulled, Survey, Facts, Abstention, Declined, PulledPart,
-    PartReceipt,
+    PartReceipt, Unmerged, Merged,
 )  # fmt: skip
 INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
 

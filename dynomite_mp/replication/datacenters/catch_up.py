@@ -1,7 +1,7 @@
 """Gets the writes that no log will send, as whole values from any datacenter that has them.
 
     the shard is empty                                     all keys, from the shards of one datacenter
-    the shard's keys predate a change of the topology      the same, and then those that the source lacks
+    the shard's keys have no position in this generation   the same, and then those that the source lacks
     the sender's log has dropped entries                   the changed keys, from the sender
     a datacenter is absent, or has a new origin            the changed keys, from a shard that has more of its log
     the source no longer knows which keys have changed     all keys, and then those that the source lacks
@@ -19,32 +19,24 @@ Invariants:
 - positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
 - a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
   catch up. If the source cannot do that either, an operator decides;
-- keys from before a change of the topology leave the shard only if no datacenter has the keys of the switch. The new
-  logs do not know the earlier deletions, so such keys would undo them.
+- keys without a position leave the shard only if no datacenter has followed its log, or by an operator's order. They
+  may be an old copy, which would undo deletions;
+- such keys are replaced only by a source that has all writes of the shard's former log, or by an operator's order.
 """
 
 import logging
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
+from dynomite_mp.replication.datacenters import old_keys
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import (
-    MISSED_SWITCH,
-    Slot,
-    Sync,
-    is_base,
-    is_earlier_shard,
-    place_of,
-    remote_origins,
-    slot,
-    sync_of,
-)
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
@@ -52,7 +44,7 @@ from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.shards import Shard, has_generation
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -63,6 +55,7 @@ ABSENT_SILENCES: Final = 4  # longer than an election
 PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
 """It also follows a scan of all keys, for the marks of the deleted ones."""
+Sources = dict[Shipper, RemoteStatus]
 
 
 @dataclass(slots=True)
@@ -105,6 +98,10 @@ class CatchUp:
         self._blocked: list[Shipper] = []
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
+        self._held = {} if copy.has_position else old_keys.held_writes(copy, positions.place)
+        self._preferred = ""  # the datacenter that an operator has chosen to replace outdated keys
+        # At a cluster's first start, the other datacenters may not be running yet.
+        self._may_be_first = self._held == old_keys.UNKNOWN and not has_generation(env.me)
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
         self.coming: Seen = {}
         """What the shard lacks, and can get by a catch-up."""
@@ -113,10 +110,7 @@ class CatchUp:
         """Return the origins that account for the keys of a leader that has lost its position."""
         if not (yield from self._copy.has_keys()):
             return {}
-        is_outdated = self._copy.ballot.floor == MISSED_SWITCH or any(
-            is_earlier_shard(one, self._name) for one in (yield from self._copy.datastore.positions())
-        )
-        return {FILL: 1} if is_outdated else self._positions.new_base()
+        return {FILL: 1} if (yield from old_keys.predate_switch(self._copy)) else {FILL: 1, **self._held}
 
     def begin(self) -> Job[None]:
         self._has_served = self._is_new and (yield from self._copy.has_keys())
@@ -132,7 +126,7 @@ class CatchUp:
 
     @property
     def _is_outdated(self) -> bool:
-        """Whether all its keys predate a change of the topology. Any other full sync begins with a source's page."""
+        """Whether it has only keys without a position. Any other full sync begins with a source's page."""
         place = self._positions.place
         return self._has_begun_fill and all(place_of(one) == place for one in remote_origins(self._copy.origins))
 
@@ -172,7 +166,10 @@ class CatchUp:
         self._blocked, self.coming = [], {}
         if self._is_outdated:
             sources = self._successors(sources)
-            self._gives_up |= not sources and all(one.status for one in self._shippers.values())
+            has_heard = all(one.status for one in self._shippers.values())
+            self._gives_up |= not sources and (has_heard or (self._may_be_first and not self._is_early))
+            whole = self._of_datacenters(sources, self._may_replace)
+            self._blocked, sources = [] if whole or self._round else list(sources), whole
         if is_filling and self._round is None and sources:
             names = [one.remote.datacenter for one in self._shippers.values()]
             own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
@@ -186,17 +183,21 @@ class CatchUp:
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
 
-    def _successors(self, sources: dict[Shipper, RemoteStatus]) -> dict[Shipper, RemoteStatus]:
-        """Return the sources of the datacenters that have all keys of the switch. Each of their shards has a position
-        in a log that this shard has lost, which a shard that has started empty or outdated lacks."""
+    def _successors(self, sources: Sources) -> Sources:
+        """Return the sources of the datacenters that have followed a log that this shard has lost. A shard that has
+        started empty or outdated has not."""
+        place, since = self._positions.place, {self._positions.origin, *self._copy.origins}
+        return self._of_datacenters(sources, lambda _, status: old_keys.followed(status.origins, place, since) > 0)
 
-        def has_followed(status: RemoteStatus) -> bool:
-            lost = (one for one in remote_origins(status.origins).keys() - since if place_of(one) == positions.place)
-            return any(status.origins[one] and not is_base(status.origins[one]) for one in lost)
+    def _may_replace(self, shipper: Shipper, status: RemoteStatus) -> bool:
+        own, positions = self._copy.origins, self._positions
+        has_all = old_keys.has_held_writes(status.origins, positions.place, own, {positions.origin, *own})
+        return has_all or shipper.remote.datacenter == self._preferred
 
-        positions, shippers = self._positions, self._shippers.values()
-        since = {positions.origin, *self._copy.origins}
-        lacking = {one.remote.datacenter for one in shippers if not (one in sources and has_followed(sources[one]))}
+    def _of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
+        """Return the sources of the datacenters in which every shard passes that test."""
+        shippers = self._shippers.values()
+        lacking = {one.remote.datacenter for one in shippers if not (one in sources and test(one, sources[one]))}
         return {one: status for one, status in sources.items() if one.remote.datacenter not in lacking}
 
     @property
@@ -208,7 +209,7 @@ class CatchUp:
         is_soon = self._env.now_ms < self._began_ms + MEET_SILENCES * self._env.limits.silence_ms
         return is_soon and self.may_hear_more()
 
-    def _needs_fill(self, sources: dict[Shipper, RemoteStatus]) -> bool:
+    def _needs_fill(self, sources: Sources) -> bool:
         if self.holds_entries or not self._is_new:
             return self.holds_entries
         if not self._has_served:
@@ -221,7 +222,7 @@ class CatchUp:
         statuses = (one.status for one in self._shippers.values() if one.status and one.status.first is None)
         return any(self._is_undecided or sync_of(self._copy.origins, one.origin) is Sync.FILLS for one in statuses)
 
-    def _choose(self, sources: dict[Shipper, RemoteStatus]) -> None:
+    def _choose(self, sources: Sources) -> None:
         """A shard that its own source blocks may be unblocked by a third datacenter, so those come last."""
         modes = {one: self._mode(one, status) for one, status in sources.items() if self._has_gap(one, status)}
         unsent, origins = {one.remote.place for one, mode in modes.items() if mode is None}, self._copy.origins
@@ -304,8 +305,13 @@ class CatchUp:
         env = self._env
         away = [one for place, one in self._shippers.items() if self.is_absent(place)]
         absent = [member for one in away for member in one.remote.shard.members]
+        if self._is_outdated and self._blocked:
+            reason = "its keys have no position, so they may be older or newer than those of the other datacenters"
+            sides = {one.remote.datacenter: one.target[0] for one in self._blocked}
+            choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
+            return Diagnosis(reason, (), [*choices, Choice("the deletions that its keys lack", leader=env.me)])
         if self._is_outdated and self._round is None and away:
-            reason = "its keys are older than a change of the topology, and no reachable datacenter has the newer ones"
+            reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
             return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
         if self._has_begun_fill and self._round is None and len(away) == len(self._shippers):
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
@@ -323,8 +329,11 @@ class CatchUp:
         if not (stuck := self.diagnosis()):
             return
         self._gives_up |= bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
+        self._gives_up |= self._is_outdated and order.leader == self._env.me
         for one in self._blocked if self._round is None else ():
-            if order.leader in one.remote.shard.members:
+            if order.leader in one.remote.shard.members and self._is_outdated:
+                self._preferred = one.remote.datacenter
+            elif order.leader in one.remote.shard.members:
                 self._env.host.count("log_incomplete_merges")
                 self._start(Mode.REPLACES, [one])
 

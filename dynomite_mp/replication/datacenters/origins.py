@@ -44,6 +44,7 @@ class Slot(IntEnum):
     NOTICE = 9  # the number of the entry of the last such occasion; of an origin: the last one that was heeded
     COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
+    HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base
 
 
 class Sync(IntEnum):

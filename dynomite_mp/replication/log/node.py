@@ -79,6 +79,8 @@ class LogNode:
         self._by_name: dict[str, list[Coordinator]] = {}  # shards of two datacenters may have the same name
         for shard, coordinator in zip((*shards, *remote_shards), self._all, strict=True):
             self._by_name.setdefault(shard.name, []).append(coordinator)
+        self.other_origins: dict[int, Callable[[Replies], None]] = {}
+        """Who gets the replies to requests that this node has given its own leader without a coordinator."""
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
         self._is_frozen = False
@@ -156,6 +158,9 @@ class LogNode:
             if message.origin > RESET:  # to a leader at this node, from another datacenter
                 for one in self.replicas.values():
                     one.on_remote_replies(sender, shard, message)
+                return
+            if message.origin in self.other_origins:
+                self.other_origins[message.origin](message)
                 return
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_replies(sender, message)

@@ -734,7 +734,7 @@ class Replica:
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
                     self._host.count("log_unclean_elections")
-                self.copy.promise(has_lost_writes=True)
+                self.copy.promise(has_lost_writes=True, empty_at=self.copy.log.last + 1)
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._votes = None

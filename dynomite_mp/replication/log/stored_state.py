@@ -82,6 +82,9 @@ class Ballot:
     """As in the Record, which the datastore can lose while it keeps the keys."""
     may_have_evicted: bool = False
     """Its datastore has had a policy that evicts, and it has not reloaded its keys since."""
+    empty_at: int = 0
+    """It was elected when all replicas had lost the keys of a topology change, and its log began empty behind this
+    entry; 0: never."""
 
     @property
     def merged_base(self) -> int:

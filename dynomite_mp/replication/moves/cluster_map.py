@@ -87,6 +87,8 @@ class ClusterMap(NamedTuple):
     dead: tuple[str, ...] = ()
     """The nodes that `recover --lost` has named to end a change. The deletion of old keys does not wait for them.
     Unlike `lost`, they stay members, so that a new machine can take their place."""
+    switched_us: int = 0
+    """The time of the last switch, and at least the clock of every entry before it. 0: release 0.3.0 has dropped it."""
 
     @classmethod
     def of_topology(cls, topology: Topology) -> Self:
@@ -133,8 +135,9 @@ class ClusterMap(NamedTuple):
     def begun(self, target: Nodes, lost: Sequence[str], rate: int, nonce: int) -> "ClusterMap":
         version = self.version + 1
         return ClusterMap(
-            self.cluster or nonce, version, self.generation, self.nodes, target, tuple(lost), rate, version
-        )
+            self.cluster or nonce, version, self.generation, self.nodes, target, tuple(lost), rate, version,
+            switched_us=self.switched_us,
+        )  # fmt: skip
 
     def paused(self) -> "ClusterMap":
         return self._replace(version=self.version + 1, is_paused=True)
@@ -143,15 +146,20 @@ class ClusterMap(NamedTuple):
         return self._replace(version=self.version + 1, is_paused=False, pauses=self.pauses + 1)
 
     def aborted(self) -> "ClusterMap":
-        return ClusterMap(self.cluster, self.version + 1, self.generation, self.nodes, rate=self.rate)
+        return self._settled(self.generation, self.nodes)
+
+    def _settled(self, generation: int, nodes: Nodes) -> "ClusterMap":
+        version = self.version + 1
+        return ClusterMap(self.cluster, version, generation, nodes, rate=self.rate, switched_us=self.switched_us)
 
     def recovered(self, dead: Iterable[str]) -> "ClusterMap":
         """Aborts the change if it has not switched."""
         return self.aborted()._replace(dead=tuple(sorted({*dead, *self.lost})))
 
-    def switched(self) -> "ClusterMap":
+    def switched(self, clock_us: int = 0) -> "ClusterMap":
         if self.layout.has_log:
-            return ClusterMap(self.cluster, self.version + 1, self.next_generation, self.target, rate=self.rate)
+            settled = self._settled(self.next_generation, self.target)
+            return settled._replace(switched_us=max(clock_us, self.switched_us))
         return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
 
 

@@ -3,7 +3,10 @@
     copying      it copies the ranges that it gains (intake.py)
     paused       it holds requests --> drained --> all are drained: it reports its positions
                  --> all positions agree: it freezes its replicas --> stores the first records --> prepared
-    no change    it deletes the keys and logs that it no longer needs
+    no change    it deletes the keys and logs that it no longer needs; if their new shard has started empty, it first
+                 sends the keys again (last_copies.py)
+
+A node that has missed a switch first saves the writes that it has acknowledged since (missed_switch.py).
 
 Invariants:
 - from its report "prepared" until it knows the next map, a node changes no key. That also holds after a restart;
@@ -18,9 +21,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
-from dynomite_mp.membership.topology import LARGEST_TOKEN
 from dynomite_mp.protocol.log.entries import RESERVED, START, Position
-from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
+from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
@@ -28,15 +30,19 @@ from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms
-from dynomite_mp.replication.moves.ports import MapStore, MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges, union, without
+from dynomite_mp.replication.moves.last_copies import LastCopies, emptied_shards
+from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
+from dynomite_mp.replication.moves.missed_switch import OldWrites
+from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep
+from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
 from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
 
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
 LAST_COPIES: Final = "it keeps moved keys that their new shard has lost; run `dynomite-mp recover`"
-EVERYTHING: Final = ((0, LARGEST_TOKEN),)
+RETURNS_KEYS: Final = "it sends moved keys again, because their new shard has lost them"
+OLD_WRITES: Final = "it has writes from before it learned of the last switch; every other datacenter needs its leaders"
 
 
 def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
@@ -90,7 +96,9 @@ def _is_incomplete(replica: Replica) -> bool:
 
 
 class LocalSteps:
-    def __init__(self, host: MoveHost, limits: Limits, store: MapStore, send: Callable[[MapNode, Pull], None]) -> None:
+    def __init__(
+        self, host: MoveHost, limits: Limits, store: MapStore, send: Callable[[MapNode, Pull | Unmerged], None]
+    ) -> None:
         self._host = host
         self._limits = limits
         self._store = store
@@ -98,6 +106,8 @@ class LocalSteps:
         self._is_connected = False
         self._job: Job[None] | None = None
         self._intake: Intake | None = None
+        self._returning: LastCopies | None = None
+        self._old_writes: OldWrites | None = None
         self._failures = 0
         self._trouble = ""
         self._now_ms = self._next_ms = self._exchange_ms = 0.0
@@ -115,12 +125,12 @@ class LocalSteps:
 
     @property
     def is_active(self) -> bool:
-        return self._takes_part or self._store.stored.has_leftovers
+        return self._takes_part or self._store.stored.has_leftovers or bool(self._store.stored.old_writes)
 
     @property
     def is_working(self) -> bool:
         """Whether it is copying or deleting keys."""
-        return self._cleaning is not None or (self._intake is not None and bool(self._intake.ranges))
+        return bool(self._cleaning or self._returning or self._old_writes or (self._intake and self._intake.ranges))
 
     @property
     def _lacks_log(self) -> bool:
@@ -136,19 +146,24 @@ class LocalSteps:
 
     def on_map(self, before: ClusterMap, after: ClusterMap) -> None:
         self._is_drained = self._is_frozen = False
-        self._cleaning = None
+        self._cleaning = self._returning = self._old_writes = None
         if not self._takes_part or before.next_generation != after.next_generation:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
             self._job, self._is_connected = None, False
             self._host.connect(False)
 
-    def note_missed_switch(self, after: ClusterMap) -> None:
-        """To be called before that later generation of its map is stored. Raises OSError."""
+    def note_missed_switch(self, after: ClusterMap, me: str) -> bool:
+        """To be called before that later generation of its map is stored. Returns whether this node may have
+        acknowledged writes since the switch that another datacenter can merge. Raises OSError."""
         is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_merged, self._replicas))
-        if is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas):
-            for disk in (self._host.disk(shard.name) for shard in after.layout.shards_at(self._store.stored.id)):
-                if disk.load("ballot") is None:
-                    disk.save("ballot", next_logs.missed_ballot(), sync=True)
+        if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
+            return False
+        disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]
+        for disk in disks:
+            if disk.load("ballot") is None:
+                disk.save("ballot", next_logs.missed_ballot(), sync=True)
+        has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
+        return has_missed and after.switched_us > 0 and len(after.layout.shards) > 1
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
         """The elections of this node's replicas stop waiting for the nodes that the map calls dead."""
@@ -159,7 +174,7 @@ class LocalSteps:
     def on_datastore(self, is_connected: bool) -> None:
         if self._intake is not None:
             self._give_up("its datastore was disconnected")
-        self._is_connected, self._job, self._cleaning = is_connected, None, None
+        self._is_connected, self._job, self._cleaning, self._returning = is_connected, None, None, None
 
     def on_replies(self, replies: Any) -> None:
         """None starts the job."""
@@ -178,13 +193,17 @@ class LocalSteps:
         if self._intake is not None:
             self._intake.on_answer(answer)
 
+    def on_merged(self, merged: Merged) -> None:
+        if own := self._old_writes or self._returning:
+            own.sender.on_merged(merged)
+
     def on_part(self, address: str, shard: str, now_ms: float) -> None:
         if self._intake is not None:
             self._intake.on_part(address, shard, now_ms)
 
     def _give_up(self, why: str) -> None:
         log.warning("this node starts its part of the topology change again: %s", why)
-        self._intake = self._cleaning = None
+        self._intake = self._cleaning = self._returning = self._old_writes = None
         self._failures, self._trouble = self._failures + 1, why
         self._next_ms = self._now_ms + self._limits.silence_ms
 
@@ -199,7 +218,12 @@ class LocalSteps:
         self._host.connect(self.is_active)
         self.restrain()
         job = None
-        if self._takes_part:
+        if self._store.stored.old_writes:
+            try:
+                job = self._save_old_writes(cluster_map, reports)
+            except OSError as failure:
+                self._give_up(str(failure))
+        elif self._takes_part:
             job = self._pause(cluster_map, reports) if cluster_map.is_paused else self._copy(cluster_map)
         elif self.is_active:
             job = self._clean(cluster_map, reports)
@@ -226,8 +250,9 @@ class LocalSteps:
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
         if not outdated or self._takes_part:
             return
-        if self._store.save(replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True)):
-            self._cleaning = None
+        stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True, given=())
+        if self._store.save(stored):
+            self._cleaning = self._returning = None
             for copy in outdated:
                 copy.may_be_outdated = False
 
@@ -235,7 +260,7 @@ class LocalSteps:
         """Holds requests and freezes replicas as the map demands. A new log needs this before its first turn."""
         self._host.hold(self._store.stored.map is not None and self._store.stored.map.is_paused)
         if self._host.log is not None:
-            self._host.log.freeze(self._is_frozen)
+            self._host.log.freeze(self._is_frozen or self._store.stored.old_writes is OldWritesStep.COLLECT)
 
     @property
     def has_job(self) -> bool:
@@ -291,11 +316,51 @@ class LocalSteps:
 
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
-        if stored.awaits_others:
-            if self._last_copies(cluster_map, reports) == ():
-                self._store.save(replace(stored, awaits_others=False))
+        if not stored.awaits_others:
+            return self._clean_page(cluster_map) if self._is_free else None
+        for shard in emptied_shards(cluster_map.layout, reports) if self._returning is None else ():
+            if ranges := common(shard.ranges, stored.given):
+                self._returning = LastCopies(self._host, shard, ranges, Sender(self._limits, self._send))
+        if self._returning is not None:
+            return self._return_keys(self._returning, cluster_map, reports)
+        if self._last_copies(cluster_map, reports) == ():
+            self._store.save(replace(stored, awaits_others=False, given=()))
+        return None
+
+    def _return_keys(
+        self, copies: LastCopies, cluster_map: ClusterMap, reports: Mapping[str, Report | None]
+    ) -> Job[None] | None:
+        stored, sender = self._store.stored, copies.sender
+        sender.send(self._now_ms, list(leaders_of(copies.shard, cluster_map.layout, reports)))
+        if sender.page is not None or not self._is_free:
             return None
-        return self._clean_page(cluster_map) if self._is_free else None
+        if not copies.is_done:
+            return copies.read_page()
+        if self._store.save(replace(stored, given=without(stored.given, copies.ranges))):
+            log.warning("shard %s has its moved keys again; %d could not be merged", copies.shard.name, sender.dropped)
+            self._returning = None
+        return None
+
+    def _save_old_writes(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
+        def collect(writes: OldWrites) -> Job[None]:
+            yield from writes.collect()
+            if not self._store.save(replace(self._store.stored, old_writes=OldWritesStep.SEND)):
+                raise Interrupted("the cluster map cannot be written")
+
+        stored, node = self._store.stored, cluster_map.layout.nodes.get(self._store.stored.id)
+        if self._old_writes is None and node and (former := self.former_shards(cluster_map, stored.id)):
+            if not self._is_free or any(replica.shard.name in former for replica in self._replicas):
+                return None
+            self._old_writes = OldWrites(self._host, cluster_map, node.dc, former, Sender(self._limits, self._send))
+        writes = self._old_writes
+        if writes is not None and stored.old_writes is OldWritesStep.COLLECT:
+            return collect(writes) if self._is_free else None
+        is_sent = writes is None or writes.send(self._now_ms, reports)
+        if is_sent and self._store.save(replace(stored, old_writes=OldWritesStep.NONE)):
+            if writes is not None and writes.sender.dropped:
+                log.error("%d writes from before this node knew the map could not be merged", writes.sender.dropped)
+            self._old_writes = None
+        return None
 
     def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
         """The tokens of the leftovers that no complete shard has. None: that is not known yet."""
@@ -338,9 +403,20 @@ class LocalSteps:
             return Report(waits_for="it does not run the replication log", has_failed=True)
         report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
         report = report._replace(incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
+        if stored.map is not None and (node := stored.map.layout.nodes.get(stored.id)):
+            leading = filter(serving_leader, replicas)
+            led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}
+            report = report._replace(led=led, emptied=[one.shard.name for one in replicas if one.copy.ballot.empty_at])
+        if stored.old_writes:
+            return report._replace(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
         if stored.map is None or not self._takes_part:
+            if self._returning is not None:
+                return report._replace(waits_for=RETURNS_KEYS, has_last_copies=True, returns_keys=True)
             if stored.map is not None and stored.awaits_others and self._last_copies(stored.map, reports):
-                return report._replace(waits_for=LAST_COPIES, has_last_copies=True)
+                layout = stored.map.layout
+                absent = (one for own in layout.shards.values() for one in own if not leaders_of(one, layout, reports))
+                returns_keys = any(common(shard.ranges, stored.given) for shard in absent)
+                return report._replace(waits_for=LAST_COPIES, has_last_copies=True, returns_keys=returns_keys)
             return report._replace(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = report._replace(is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
@@ -350,6 +426,7 @@ class LocalSteps:
         others = (one for name, one in reports.items() if name != stored.id)
         if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
             fields |= {"positions": self._positions(stored.map, intake), "homes": next_logs.homes_of(replicas)}
+            fields["clock_us"] = next_logs.last_clock(replicas) if fields["positions"] else 0
             if self._is_frozen and not self._unchecked and intake.prepared and intake.prepared[0] == stored.map.version:
                 fields |= {"is_prepared": True, "prepared_homes": intake.prepared[1]}
         return report._replace(**fields)

@@ -25,6 +25,7 @@ from dynomite_mp.protocol.log.moves import (
     Decided,
     Declined,
     Envelope,
+    Merged,
     PartReceipt,
     Prepare,
     Promise,
@@ -32,6 +33,7 @@ from dynomite_mp.protocol.log.moves import (
     Pulled,
     PulledPart,
     Report,
+    Unmerged,
     frame_of,
     opened,
 )
@@ -42,10 +44,11 @@ from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions, pause_obstacles
+from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.next_logs import latest_homes
 from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of
-from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
-from dynomite_mp.replication.moves.ranges import union
+from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
+from dynomite_mp.replication.moves.ranges import union, without
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -54,7 +57,7 @@ IDLE_REPORT_MS: Final = 5000
 OUTSIDER_MS: Final = 4 * IDLE_TICK_MS  # so long a node that is no member is listed after its last report
 PAUSE_SILENCES: Final = 2  # the longest pause, and the time after which a node counts as absent
 AGAIN_MS, AGAIN_MOST_MS = 1000, 30_000  # between two pauses; it doubles
-OF_COPIES: Final = (Pull, Pulled, Declined, PulledPart, PartReceipt)
+OF_COPIES: Final = (Pull, Pulled, Declined, PulledPart, PartReceipt, Unmerged, Merged)
 
 
 class Mover:
@@ -72,6 +75,7 @@ class Mover:
         self._contacts = contacts
         self.steps = LocalSteps(host, limits, store, self._send_to)
         self._answers = Answers(host, limits, self.send)
+        self.merger = Merger(host, self.send)
         self.reports: dict[str, Report] = {}  # on the present map, by id
         self._outsiders: dict[str, tuple[Report, float]] = {}  # by address
         self._heard_ms: dict[str, float] = {}
@@ -212,7 +216,10 @@ class Mover:
     # ---- sending
 
     def send(self, address: str, message: Any) -> None:
-        self._send(address, self.map.ids.get(address, ""), message)
+        if isinstance(message, Merged) and self.map.ids.get(address) == self.id:
+            self.steps.on_merged(message)
+        else:
+            self._send(address, self.map.ids.get(address, ""), message)
 
     def _send(self, address: str, target: str, message: Any) -> None:
         own = self.map.participants.get(self.id) if self.map.version else None
@@ -221,10 +228,12 @@ class Mover:
         self._host.send(address, frame_of(envelope, message))
 
     def _send_to(self, node: MapNode, message: Any) -> None:
-        if node.id == self.id:
-            self._own.append(message)
-        else:
+        if node.id != self.id:
             self._send(node.address, node.id, message)
+        elif isinstance(message, Unmerged):
+            self.merger.on_page(node.address, message)
+        else:
+            self._own.append(message)
 
     def answer(self, envelope: Envelope, message: Any) -> None:
         if address := self._address_of(envelope):
@@ -305,9 +314,13 @@ class Mover:
             return None
         return Abstention(*vote) if after.abstains else Promise(*vote)
 
-    def _on_copy(self, address: str, message: Pull | Pulled | Declined | PulledPart | PartReceipt) -> None:
+    def _on_copy(self, address: str, message: Any) -> None:
         if isinstance(message, Pull):
             self._answers.on_pull(address, message)
+        elif isinstance(message, Unmerged):
+            self.merger.on_page(address, message)
+        elif isinstance(message, Merged):
+            self.steps.on_merged(message)
         elif isinstance(message, PartReceipt):
             self._answers.on_receipt(address, message)
         elif isinstance(message, PulledPart):
@@ -332,10 +345,12 @@ class Mover:
         if (after, me) == (before, stored.id):
             return
         kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
-        kept = replace(kept, data_store=stored.data_store)
+        kept = replace(kept, data_store=stored.data_store, old_writes=stored.old_writes)
+        kept = replace(kept, given=stored.given if after.generation == before.generation else ())
         kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)
+            kept = replace(kept, given=without(before.layout.ranges_of(me), after.layout.ranges_of(me)))
         has_left = before.is_paused and me in before.participants and me not in before.lost
         if after.generation != before.generation and (me in after.layout.nodes or has_left) and not after.target:
             # On a new disk it has started with the shards of its file, which a change may have replaced since.
@@ -343,7 +358,8 @@ class Mover:
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if after.generation != before.generation:
             with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
-                self.steps.note_missed_switch(after)
+                if self.steps.note_missed_switch(after, me) and not before.is_paused:
+                    kept = replace(kept, old_writes=OldWritesStep.COLLECT)
         if not self.store.save(kept):
             return
         self.last_pause = next((f"{before.participants[one].address}: {why}" for one, why in obstacles.items()), "")
@@ -456,7 +472,7 @@ class Mover:
             is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
             return current.paused() if is_driver and is_due and is_ready else None
         if is_driver and _are_prepared(reports):
-            return current.switched()
+            return current.switched(max(self._host.wall_us(), *(one.clock_us for one in reports.values() if one)))
         has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
         is_over = (is_driver and has_failed) or waited_ms > self._patience_ms * (1 if is_driver else 1.5)
         return current.resumed() if is_over else None

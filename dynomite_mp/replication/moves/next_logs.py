@@ -11,15 +11,19 @@ from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
+from dynomite_mp.protocol.log.moves import Holding
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.origins import (
     LOG_BITS,
     MISSED_SWITCH,
     RemoteShard,
+    Slot,
     is_base,
     origin_of,
     overlaps,
+    place_of,
     remote_origins,
+    slot,
 )
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
@@ -93,6 +97,23 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
     place = RemoteShard(datacenter, shard).place
     origins |= {HOME | place << LOG_BITS | rule: move for rule, move in sorted(homes.items())}
     return Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins).stored()
+
+
+def holding_of(cluster_map: ClusterMap, datacenter: str, replica: Replica) -> Holding:
+    """Only the first record, and a copy of keys that had it, give a position in the logs that the switch has begun."""
+    origins, own = replica.copy.origins, RemoteShard(datacenter, replica.shard).place
+    log_id = _log_id(cluster_map._replace(next_generation=cluster_map.generation))
+    positions = remote_origins(origins).items()
+    if not any(last and one == origin_of(place_of(one), log_id, {}) for one, last in positions):
+        return Holding.OTHER_KEYS
+    if slot(Slot.FILL) not in origins:
+        return Holding.ORIGINAL
+    has_kept_keys = any(is_base(last) and place_of(one) == own for one, last in positions)
+    return Holding.OTHER_KEYS if has_kept_keys else Holding.SYNCED
+
+
+def last_clock(replicas: Iterable[Replica]) -> int:
+    return max((entry_of(one).clock for own in replicas for one in own.copy.log.read(own.copy.log.last, 0)), default=0)
 
 
 def has_merged(replica: Replica) -> bool:

@@ -4,6 +4,7 @@ import json
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
+from enum import IntEnum
 from typing import Final, Protocol, Self
 
 from dynomite_mp.datastore.interface import Datastore, Exchange
@@ -18,6 +19,14 @@ log = logging.getLogger("dynomite_mp.io")
 FORMAT: Final = 2
 """Format 1 ends with `hashing`. A node fills in the later fields from its settings when it starts."""
 NO_EPOCH: Final[Epoch] = (0, "")
+
+
+class OldWritesStep(IntEnum):
+    """See missed_switch.py."""
+
+    NONE = 0
+    COLLECT = 1
+    SEND = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +58,9 @@ class Stored:
     """Its datastore may have keys with an empty hash tag that were not placed by their tokens."""
     datastore_address: str = ""
     """The address under `servers` at which it has stored keys."""
+    given: Ranges = ()
+    """While it awaits the others: the tokens that it has served until the switch, and has not sent again since."""
+    old_writes: OldWritesStep = OldWritesStep.NONE
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -67,6 +79,8 @@ class Stored:
                 union((first, last) for first, last in fields["held"]), fields["has_leftovers"],
                 fields["awaits_others"], nodes_of(fields["pinned"]), fields["hashing"], fields.get("data_store", ""),
                 fields.get("has_local_tags", False), fields.get("datastore_address", ""),
+                union((first, last) for first, last in fields.get("given", ())),
+                OldWritesStep(fields.get("old_writes", 0)),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

@@ -1,9 +1,13 @@
 """Sets of tokens, as sorted and disjoint pairs of a first and a last token."""
 
 from collections.abc import Iterable
+from typing import Final
+
+from dynomite_mp.membership.topology import LARGEST_TOKEN
 
 Range = tuple[int, int]
 Ranges = tuple[Range, ...]
+EVERYTHING: Final = ((0, LARGEST_TOKEN),)
 
 
 def union(*sets: Iterable[Range]) -> Ranges:

@@ -36,14 +36,15 @@ def status_of(mover: Mover) -> dict[str, Any]:
         "is_member": mover.is_member, "failed_switches": current.pauses, "last_pause": mover.last_pause,
         "nodes": sorted(rows, key=lambda row: (row["datacenter"], row["rack"], row["action"] == "joins")),
         "others": outsiders, "alerts": alerts_of(mover), "unreachable": _unreachable(mover),
-        "last_copies": _last_copies(mover),
+        "last_copies": list(holders := _last_copies(mover)),
+        "returning_keys": [address for address, report in holders.items() if report.returns_keys],
     }  # fmt: skip
 
 
-def _last_copies(mover: Mover) -> list[str]:
-    """The addresses of the former owners that keep keys which their new shard has lost."""
+def _last_copies(mover: Mover) -> dict[str, Report]:
+    """The former owners that keep keys which their new shard has lost, by address."""
     reports = {node.address: mover.reports.get(one) for one, node in mover.map.participants.items()} | mover.outsiders
-    return sorted(address for address, report in reports.items() if report is not None and report.has_last_copies)
+    return {one: own for one in sorted(reports) if (own := reports[one]) is not None and own.has_last_copies}
 
 
 def _unreachable(mover: Mover) -> list[str]:

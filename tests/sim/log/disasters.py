@@ -86,7 +86,7 @@ def _power_failure(run, machine):
         machine.store.keys = keys
     for name, disk in _replica_disks(machine).items():
         disk.table.reset(0)
-        if rng.random() < 0.6 and name in disks:
+        if rng.random() < 0.6 and name in disks and "entries" in disks[name].logs:
             disk.logs["entries"] = disks[name].logs["entries"]
         if rng.random() < 0.3 and "terms" in disk.files:
             disk.files["terms"] = rng.choice((bytes(9), disks[name].files.get("terms") if name in disks else None))

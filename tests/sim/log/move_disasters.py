@@ -8,6 +8,7 @@ from collections import Counter
 from copy import deepcopy
 from random import Random
 
+from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import status_of
@@ -188,6 +189,11 @@ class MovingDisaster(Disaster):
                     self.switch_off(machine)
                     self.damage(machine, DAMAGES["empty_datastore"])
                     self.switch_on(machine)
+                    return
+                if (stuck := replica.remote_diagnosis()) and stuck.choices[-1].leader:
+                    self.note("the operator chooses", stuck.choices[-1], "because", stuck.reason)
+                    self._has_chosen_leader = True
+                    machine.happen(machine.life, machine.node.decide, Decide((), stuck.choices[-1].leader, False))
                     return
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])

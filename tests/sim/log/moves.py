@@ -138,6 +138,7 @@ class MovingMachine(Machine):
             self._map = ShardMap(own)
             self.node = LogNode(self.member, own, self, self.world.limits, self.has_crashed, remote)
             self.has_crashed = False
+            self.mover.steps.restrain()
             self._connect_store()
             for other in self.world.machines.values():
                 if other.mover is not None:

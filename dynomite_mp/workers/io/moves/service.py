@@ -62,6 +62,7 @@ class MoveService:
         self._loop = asyncio.get_running_loop()
         self._kind = LOG_STORES[context.config.data_store]
         self._directory = log_directory(context.data_dir)
+        self._files: dict[str, ShardFiles] = {}
         self._events: deque[Callable[[], None]] = deque()
         self._timer: asyncio.Handle | None = None
         self._is_due = self._is_closed = False
@@ -106,6 +107,8 @@ class MoveService:
         self._is_closed = True
         self.connect(False)
         self.links.close()
+        for files in self._files.values():
+            files.close()
 
     # ---- running
 
@@ -131,7 +134,7 @@ class MoveService:
             self._expect_peers()
             self.mover.act()
             self._set_gate()
-            if self.mover.steps.is_active:
+            if self.mover.steps.is_active or self.mover.merger.is_waiting:
                 self._path.log.wake()
         finally:
             self._is_due = False
@@ -226,7 +229,9 @@ class MoveService:
         self._store_link.exchange(exchange)
 
     def disk(self, shard: str) -> ShardFiles:
-        return ShardFiles(self._directory / shard)
+        if shard not in self._files:
+            self._files[shard] = ShardFiles(self._directory / shard)
+        return self._files[shard]
 
     def shards_on_disk(self) -> Sequence[str]:
         return shards_in(self._directory)
@@ -236,4 +241,6 @@ class MoveService:
 
     def remove_files(self, shards: Sequence[str]) -> None:
         for name in shards:
+            if files := self._files.pop(name, None):
+                files.close()
             shutil.rmtree(self._directory / name)

@@ -1,4 +1,4 @@
-"""Datacenters that are restored from a copy from before a change of the topology, in the simulator."""
+"""Datacenters that are restored from a copy that has no position in the present logs, in the simulator."""
 
 from copy import deepcopy
 
@@ -8,7 +8,7 @@ from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.moves.ports import Stored
 from tests.sim.log.moves import MovingWorld, described
-from tests.sim.log.runs import ask
+from tests.sim.log.runs import ask, partition
 
 NUMBERS = range(8)
 
@@ -56,14 +56,14 @@ def stop(world, datacenter):
     return machines
 
 
-def start(machines, copies=None, *, with_files=True):
+def start(machines, copies=None, *, with_files=True, with_position=False):
     for machine in machines:
         if copies:
             machine.store.keys, disks, stored = deepcopy(copies[machine])
             if with_files:
                 machine.restore(disks)
                 machine.stored = stored
-                for key in [key for key in machine.store.keys.values if key.startswith(RESERVED)]:
+                for key in [key for key in machine.store.keys.values if key.startswith(RESERVED) and not with_position]:
                     machine.store.keys.delete(key)  # a node may delete its old position before its election
         machine.is_store_up = True
         machine.start()
@@ -127,3 +127,63 @@ def test_the_old_keys_are_not_served_while_the_other_datacenter_is_away(is_lost)
     else:
         start(away)
         assert settle(world) == expected(changed=b"new")
+
+
+def apart(world, machines):
+    names = [one.name for one in machines]
+    return partition(world, names, [one.name for one in world.machines.values() if one.name not in names])
+
+
+@pytest.mark.parametrize(
+    "remote", [[(1, 1)], [(3, 1)], [(1, 2), (1, 1)]], ids=["one machine", "three racks", "three datacenters"]
+)
+def test_the_writes_from_before_it_learns_the_map_stay(remote):
+    world, copies = changed(*remote)
+    restored = stop(world, "dc2")
+    first = next(one for one in world.members if one.datacenter == "dc1")
+    assert ask(first, "INCRBY", "count", "10") == 10
+    heal = apart(world, restored)
+    start(restored, copies, with_position=True)
+    world.run(3)
+    for words in ("SET added v", "INCR count", "DEL changed0", "SET both first", "SET {a}1 v", "RENAME {a}1 {a}2"):
+        assert ask(restored[0], *words.split(), level="DC_QUORUM") in (b"OK", 1)
+    assert ask(first, "SET", "both", "second") == b"OK"
+    heal()
+    wanted = expected(changed=b"new") | {b"added": b"v", b"count": b"11", b"both": b"second", b"{a}2": b"v"}
+    del wanted[b"changed0"]
+    assert settle(world) == wanted
+    assert world.misplaced() == []
+
+
+def without_position(machine, copies, *, keeps_files):
+    machine.store.keys = keys = deepcopy(copies[machine][0])
+    for key in [key for key in keys.values if key.startswith(RESERVED)]:
+        keys.delete(key)
+    if not keeps_files:
+        machine.disks = {}
+    start([machine])
+
+
+def test_a_datastore_without_a_position_gets_a_full_sync():
+    world, copies = changed((1, 1))
+    without_position(*stop(world, "dc2"), copies, keeps_files=True)
+    assert settle(world) == expected(changed=b"new")
+
+
+@pytest.mark.parametrize("is_own", [False, True], ids=["the other side", "its own"])
+@pytest.mark.parametrize("keeps_files", [False, True], ids=["no files", "unsent writes"])
+def test_an_operator_decides_about_keys_that_may_be_newer(keeps_files, is_own):
+    world, copies = changed((1, 1))
+    restored = next(one for one in world.members if one.datacenter == "dc2")
+    heal = apart(world, [restored])
+    assert ask(restored, "SET", "unsent", "v", level="DC_QUORUM") == b"OK"
+    stop(world, "dc2")
+    heal()
+    without_position(restored, copies, keeps_files=keeps_files)
+    world.run(5)
+    assert ask(restored, "GET", "changed0") == b"new"
+    assert expected(deleted=0).keys() <= restored.store.keys.values.keys()
+    (replica,) = restored.node.replicas.values()
+    choice = replica.remote_diagnosis().choices[-is_own]
+    restored.happen(restored.life, restored.node.decide, Decide((), choice.leader, False))
+    assert settle(world) == expected(changed=b"new") | (expected(deleted=b"old") if is_own else {})

@@ -1,4 +1,4 @@
-"""A former owner keeps the moved keys if their new shard is lost just after the switch."""
+"""A former owner keeps the moved keys if their new shard is lost just after the switch, and sends them again."""
 
 import pytest
 
@@ -15,34 +15,65 @@ def keys_at(machine):
     return {key for key in machine.store.keys.values if not key.startswith(RESERVED)}
 
 
-def switching(**change):
+def switching(nodes=1, **change):
     """Return a cluster of one rack at the moment of a switch, its first node, and the node that it adds."""
     world = MovingWorld(1, 2)
     world.start()
     assert world.run(10, world.is_settled), described(world)
     old = world.members[0]
     for key in sorted(KEYS):
-        assert runs.ask(old, "SET", key.decode(), "v", level="DC_QUORUM") == b"OK"
+        assert runs.ask(old, "SET", key.decode(), "7", level="DC_QUORUM") == b"OK"
     world.change(remove=["dc1/r1"])
     assert world.run(30, world.is_settled), described(world)
-    world.change(add=[("dc1", "r0")], **change)
+    world.change(add=[("dc1", "r0")] * nodes, **change)
     assert world.run(30, lambda: not world.map.target, every_us=0), described(world)
     return world, old, list(world.machines.values())[-1]
 
 
+def values_of(world):
+    (rack,) = world.contents(None).values()
+    return {key: value for key, (value, _) in rack.items()}
+
+
+def accept_loss(world):
+    for machine in world.members:
+        machine.happen(machine.life, lambda own=machine: [one.accept_loss() for one in own.node.replicas.values()])
+    assert world.run(30, world.is_settled), described(world)
+    assert world.misplaced() == []
+
+
 @pytest.mark.parametrize("is_removed", [False, True], ids=["stays", "leaves"])
 @pytest.mark.parametrize("fault", ["new_machine", "store_empty"])
-def test_an_empty_new_owner_makes_the_former_one_wait_for_the_operator(fault, is_removed):
+def test_an_empty_new_owner_gets_the_keys_again(fault, is_removed):
     world, old, new = switching(remove=["n0:1"] * is_removed)
     start = FAULTS[fault](world, new)
     world.run(1)
     start()
     world.run(10)
     assert keys_at(old) == KEYS
-    assert status_of(new.mover)["last_copies"] == [old.address], described(world)
-    new.happen(new.life, lambda: [one.accept_loss() for one in new.node.replicas.values()])
-    assert world.run(30, world.is_settled), described(world)
-    assert world.misplaced() == []
+    status = status_of(new.mover)
+    assert (status["last_copies"], status["returning_keys"]) == ([old.address], []), described(world)
+    assert [runs.ask(new, "GET", key.decode()) for key in KEYS] == [b"7"] * len(KEYS)
+    accept_loss(world)
+    assert values_of(world) == dict.fromkeys(KEYS, b"7")
+
+
+@pytest.mark.parametrize("fault", ["new_machine", "store_empty"])
+def test_the_keys_go_underneath_later_writes_and_not_to_a_healthy_shard(fault):
+    world, old, new = switching(nodes=2, remove=["n0:1"])
+    start = FAULTS[fault](world, new)
+    (shard,) = world.map.layout.shards_at(world.map.ids[new.address])
+    deleted, counted, replaced, *_ = filter(world.keys_in(shard), sorted(KEYS))
+    healthy = next(key for key in sorted(KEYS) if not world.keys_in(shard)(key))
+    world.run(0.5)
+    old.kill()
+    start()
+    world.run(3)
+    for words in (("SET", deleted, "x"), ("DEL", deleted), ("INCR", counted), ("SET", replaced, "x"), ("DEL", healthy)):
+        assert runs.ask(new, words[0], words[1].decode(), *words[2:], level="DC_QUORUM") in (b"OK", 1)
+    old.start()
+    accept_loss(world)
+    assert values_of(world) == dict.fromkeys(KEYS - {deleted, healthy}, b"7") | {counted: b"8", replaced: b"x"}
 
 
 def test_declaring_the_only_new_owner_lost_deletes_no_key():
@@ -52,4 +83,4 @@ def test_declaring_the_only_new_owner_lost_deletes_no_key():
     assert world.run(10, lambda: world.map.dead), described(world)
     world.run(10)
     assert keys_at(old) == KEYS
-    assert status_of(old.mover)["last_copies"] == [old.address]
+    assert status_of(old.mover)["returning_keys"] == [old.address]

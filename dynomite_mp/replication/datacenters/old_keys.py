@@ -1,0 +1,63 @@
+"""Decides about the keys of a leader that has lost its position. They may be an old copy, or the newest one.
+
+    no other datacenter has followed the shard's log       the keys stay, and are added to the others
+    one has, and it has all writes of that log             a full sync replaces the keys
+    one has, and the keys may have writes that it lacks    an operator decides
+
+Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, entry_of
+from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.replication.datacenters.origins import (
+    MISSED_SWITCH,
+    WRITTEN,
+    Slot,
+    is_base,
+    is_earlier_shard,
+    place_of,
+    remote_origins,
+    slot,
+)
+from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+HELD, HELD_BASE = slot(Slot.HELD), slot(Slot.HELD, 1)
+UNKNOWN: Final = {HELD: UNLIMITED}
+
+
+def predate_switch(copy: LocalCopy) -> Job[bool]:
+    if copy.ballot.floor == MISSED_SWITCH:
+        return True
+    return any(is_earlier_shard(one, copy.name) for one in (yield from copy.datastore.positions()))
+
+
+def held_writes(copy: LocalCopy, place: int) -> dict[int, int]:
+    """Return origins that say which of the shard's own writes its keys may have. The log must not have begun anew."""
+    newest = next(map(entry_of, copy.log.read(copy.log.last, 0)), None)
+    if newest is None or copy.contents is Contents.UNKNOWN:
+        return UNKNOWN
+    number = copy.log.number_of(newest.seq)
+    has_writes = any(one[4] and one[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in newest.operations)
+    held = number if has_writes else newest.seen.get(WRITTEN, number)
+    return {HELD: held, HELD_BASE: _last_base(newest.seen, place)}
+
+
+def _last_base(origins: Mapping[int, int], place: int) -> int:
+    own = (last for one, last in remote_origins(origins).items() if place_of(one) == place)
+    return max(filter(is_base, own), default=0)
+
+
+def followed(theirs: Mapping[int, int], place: int, since: Collection[int]) -> int:
+    """Return a source's position in the last log that the shard has lost, or 0. `since` are the later origins."""
+    lost = (one for one in remote_origins(theirs) if place_of(one) == place and one not in since)
+    positions = ((theirs.get(slot(Slot.CLOCK, one), 0), theirs[one]) for one in lost)
+    return max((one for one in positions if one[1] and not is_base(one[1])), default=(0, 0))[1]
+
+
+def has_held_writes(theirs: Mapping[int, int], place: int, own: Mapping[int, int], since: Collection[int]) -> bool:
+    return followed(theirs, place, since) >= own.get(HELD, 0) and _last_base(theirs, place) >= own.get(HELD_BASE, 0)

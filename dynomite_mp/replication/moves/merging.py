@@ -1,0 +1,120 @@
+"""Takes writes from a node that is no replica to a shard's leader, which merges them as those of a hand-over.
+
+    Sender --Unmerged(one page)--> Merger, at the leader's node --> MERGE requests
+           <--Merged, after their commit--
+
+The sender repeats a page until it is answered. The leader merges each request once, by its origin and number.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Request, Requests
+from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
+from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.cluster_map import Layout, MapNode
+from dynomite_mp.replication.moves.ports import MoveHost
+
+AGAIN_MOST: Final = 16  # silences between two attempts
+
+
+def leaders_of(shard: Shard, layout: Layout, reports: Mapping[str, Report | None]) -> dict[MapNode, Report]:
+    """Return the replicas that last reported to lead that shard. One of them may have died since."""
+    own = {layout.nodes[one]: reports.get(one) for one in map(layout.ids.__getitem__, shard.members)}
+    return {node: report for node, report in own.items() if report is not None and shard.name in report.led}
+
+
+def serving_leader(replica: Replica) -> Leader | None:
+    role = replica.role
+    return role if isinstance(role, Leader) and role.is_elected and role.readable else None
+
+
+class Sender:
+    """Has one page in flight."""
+
+    def __init__(self, limits: Limits, send: Callable[[MapNode, Unmerged], None]) -> None:
+        self._limits = limits
+        self._send = send
+        self.page: Unmerged | None = None
+        self.dropped = 0
+        """The keys that no merge rule could take, or that the leader's datastore has refused."""
+        self._sent_ms, self._attempts = 0.0, 0
+
+    def take(self, page: Unmerged) -> None:
+        self.page, self._attempts = page, 0
+
+    def send(self, now_ms: float, leaders: Sequence[MapNode]) -> None:
+        again_ms = self._limits.silence_ms * min(2**self._attempts, AGAIN_MOST)
+        if self.page is not None and leaders and (not self._attempts or now_ms > self._sent_ms + again_ms):
+            self._sent_ms, self._attempts = now_ms, min(self._attempts + 1, AGAIN_MOST)
+            for node in leaders:
+                self._send(node, self.page)
+
+    def on_merged(self, merged: Merged) -> None:
+        if self.page is not None and self.page.number == merged.number:
+            self.page, self.dropped = None, self.dropped + merged.dropped
+
+
+@dataclass(slots=True)
+class Waiting:
+    number: int
+    leader: Leader
+    requests: set[tuple[int, int]]
+    """The origin and the number of each that is not answered."""
+    dropped: int = 0
+
+
+class Merger:
+    """`send(address, message)` is best effort."""
+
+    def __init__(self, host: MoveHost, send: Callable[[str, Merged], None]) -> None:
+        self._host = host
+        self._send = send
+        self._waiting: dict[str, Waiting] = {}  # by the sender's address
+
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._waiting)
+
+    def on_page(self, address: str, page: Unmerged) -> None:
+        node = self._host.log
+        replica = node.replicas.get(page.shard) if node is not None else None
+        if node is None or replica is None or (leader := serving_leader(replica)) is None:
+            return
+        copy = replica.copy
+        replica.source.retain(address, copy.log.first)
+        if (known := self._waiting.get(address)) and (known.number, known.leader) == (page.number, leader):
+            return
+        self._waiting[address] = Waiting(page.number, leader, {(one[0], one[1]) for one in page.entries})
+        for entry in page.entries:
+            node.other_origins[entry[0]] = self._on_replies
+            requests = Requests(leader.term, entry[0], 0, [_request(copy, page, entry)])
+            replica.on_message(leader.in_sync[0], requests)
+
+    def _on_replies(self, message: Replies) -> None:
+        for address, waiting in list(self._waiting.items()):
+            for number, reply in message.replies:
+                if (message.origin, number) in waiting.requests:
+                    waiting.requests.remove((message.origin, number))
+                    waiting.dropped += len(unpack(reply)) if reply else 0
+            if not waiting.requests:
+                del self._waiting[address]
+                self._send(address, Merged(waiting.number, waiting.dropped))
+
+
+def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
+    """Older values go underneath the shard's writes only if it knows all of those. Otherwise its keys stay."""
+    _, number, operations, present = entry
+    known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
+    if not page.are_older:
+        return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0
+    if 0 < empty_at >= known_after:
+        return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0
+    writes = copy.datastore.if_absent([write for operation in operations for write in operation[4]])
+    return number, VALUES, AT_MAJORITY, 0, (page.source + 1, writes, {write[2][0]: 0 for write in writes}), 0, 0

@@ -1,0 +1,179 @@
+"""Saves the writes that a restored node has acknowledged in an old generation, before it learned of the switch.
+
+    collect   copies them from its old logs and outboxes into one file; its new replicas are frozen meanwhile
+    send      gives that file to the leaders of one datacenter that has the keys of the switch
+
+Its own full sync deletes those writes, and the log of that datacenter brings them back.
+
+Invariants:
+- no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
+- all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
+  several replicas have is merged once.
+"""
+
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
+    AT_QUORUM,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    RELOAD,
+    RESERVED,
+    RESTATE,
+    Operation,
+    pack,
+    unpack,
+)
+from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
+from dynomite_mp.replication.log.entry_log import READ_BYTES, EntryLog
+from dynomite_mp.replication.log.history import BLIND_REPLY
+from dynomite_mp.replication.log.ports import Records
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.intake import NAME
+from dynomite_mp.replication.moves.merging import Sender, leaders_of
+from dynomite_mp.replication.moves.ports import MoveHost
+from dynomite_mp.replication.moves.ranges import EVERYTHING
+from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
+
+log = logging.getLogger("dynomite_mp.io")
+
+PAGE_BYTES: Final = 128 << 10
+ROWS_AT_ONCE: Final = 100
+
+
+def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
+    """Return the datacenter that is to merge the writes. None: that is not known yet. Empty: none, because the
+    restored keys stay, and they have those writes."""
+    layout, gone = cluster_map.layout, {*cluster_map.dead, *cluster_map.lost}
+    holdings: dict[str, int] = {}
+    for name, shards in layout.shards.items():
+        led = [[one.led[shard.name] for one in leaders_of(shard, layout, reports).values()] for shard in shards]
+        if all(led):
+            holdings[name] = min(map(min, led))
+        elif name != own and not any(gone.issuperset(map(layout.ids.get, shard.members)) for shard in shards):
+            return None
+    if holdings.get(own) == Holding.OTHER_KEYS:
+        return ""
+    others = [(-holding, name) for name, holding in holdings.items() if name != own and holding]
+    return min(others)[1] if others else own if own in holdings else None
+
+
+def _origin_of(*names: object) -> int:
+    return (1 << 40) + int.from_bytes(blake2b(repr(names).encode(), digest_size=7).digest())
+
+
+def _owned(operation: Operation, owns: Callable[[bytes], bool]) -> Operation:
+    return (*operation[:4], [write for write in operation[4] if owns(write[2][0])], operation[5])
+
+
+def _records_in(records: Records) -> Iterator[list[bytes]]:
+    number = records.first
+    while number <= records.last:
+        yield (page := records.read(number, READ_BYTES))
+        number = max(number + len(page), records.first)  # behind a damaged record, which was reported
+
+
+class OldWrites:
+    """`former` are the names of the shards whose files the node has from the old generation."""
+
+    def __init__(
+        self, host: MoveHost, cluster_map: ClusterMap, datacenter: str, former: Sequence[str], sender: Sender
+    ) -> None:
+        self.sender = sender
+        self._host = host
+        self._map = cluster_map
+        self._datacenter = datacenter
+        self._former = former
+        self._file = host.disk(min(former)).records("unmerged")
+        self._store = host.datastore(NAME, EVERYTHING)
+        self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
+        self._shards: list[Shard] | None = None  # those that have yet to get the file
+        self._next = 0  # of its records
+
+    # ---- collecting
+
+    def collect(self) -> Job[None]:
+        yield from self._store.open()
+        self._file.reset(0)
+        for name in self._former:
+            yield from self._collect_log(name)
+        origin, keys = _origin_of(self._host.nonce()), list(self._whole)
+        for at in range(0, len(keys), PAGE_KEYS_FIRST):
+            writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, self._host.wall_us() // 1000)
+            operations = [(origin, at + 1, self._whole[one[2][0]] + 1, None, [one], AT_QUORUM) for one in writes]
+            self._file.append([pack((origin, at + 1, operations, {}))])
+        for name in self._former:
+            for page in _records_in(self._host.disk(name).records("outbox")):
+                for origin, requests in map(unpack, page):
+                    for number, _, _, _, writes, _, timestamp in requests:
+                        blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
+                        self._add(_origin_of(origin), number, [blind], {})
+                yield from self._store.pause()
+
+    def _collect_log(self, name: str) -> Job[None]:
+        entries, switched_us = EntryLog(self._host.disk(name)), self._map.switched_us
+        start: bytes | None = b""
+        while start is not None:  # the keys of the entries that the log had no room for
+            rows = entries.changes.page(start, ROWS_AT_ONCE)
+            start = max(rows) + b"\0" if rows else None
+            for key, row in rows.items():
+                if row.timestamp > switched_us and not key.startswith(RESERVED):
+                    self._whole[key] = row.timestamp
+            yield from self._store.pause()
+        for page in entries.pages(0):
+            for entry in (one for one in page if one.clock > switched_us):
+                # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
+                origin = _origin_of(self._datacenter, name, min(entry.term, 0))
+                self._add(origin, entry.clock, entry.operations, entry.present)
+            yield from self._store.pause()
+
+    def _add(self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int]) -> None:
+        found = []
+        for own, request, timestamp, reply, writes, source in operations:
+            if timestamp <= self._map.switched_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                continue
+            parts = [one for whole in writes if whole[0] < RESTATE for one in self._store.by_key(whole) if one[2]]
+            for kind, _, (key, *_), *_ in parts:
+                if kind == RELOAD or key in self._whole:
+                    self._whole[key] = max(timestamp, self._whole.get(key, 0))
+            if parts := [one for one in parts if one[2][0] not in self._whole]:
+                found.append((own, request, timestamp, reply, parts, source))
+        if found:
+            self._file.append([pack((origin, number, found, present))])
+
+    # ---- sending
+
+    def send(self, now_ms: float, reports: Mapping[str, Report | None]) -> bool:
+        """Return whether the leaders have all."""
+        layout, file = self._map.layout, self._file
+        if self._shards is None:
+            receiver = receiver_of(self._map, self._datacenter, reports) if file.first <= file.last else ""
+            if receiver is None:
+                return False
+            self._shards = list(layout.shards.get(receiver, ()))
+        if self._shards and self.sender.page is None:
+            self._next = max(self._next, file.first)
+            if self._next > file.last:
+                self._shards, self._next = self._shards[1:], 0
+            else:
+                self._read_page(self._shards[0])
+        if self._shards:
+            self.sender.send(now_ms, list(leaders_of(self._shards[0], layout, reports)))
+        return not self._shards
+
+    def _read_page(self, shard: Shard) -> None:
+        records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(shard.ranges)
+        self._next += len(records)
+        entries: list[UnmergedEntry] = []
+        for origin, number, operations, present in map(unpack, records):
+            if own := [part for one in operations if (part := _owned(one, owns))[4]]:
+                entries.append((origin, number, own, present))
+        if entries:
+            source = _origin_of(self._datacenter, self._map.switched_us)
+            self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries))
