@@ -17,6 +17,7 @@ from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import in_order, joins, plain_set, simple_writes, split_name
+from dynomite_mp.datastore.redis.split_reads import split_by_key
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.protocol.protocol import max_value_bytes
@@ -259,7 +260,7 @@ class RedisCommands:
         try:
             whole = fragment.split(command, groups)
         except ValueError:
-            return None
+            return split_by_key(words_in(command), groups)
 
         def merged(replies: Sequence[bytes]) -> bytes:
             for part, reply in enumerate(replies):

@@ -2,6 +2,7 @@
 
 import socket
 
+import psutil
 import pytest
 
 from tests.kit.nodes import CLIENT_PORT, wait_for
@@ -41,3 +42,26 @@ def test_a_memcached_get_of_several_keys_fails_over(nodes):
     wait_for(lambda: ask(remote, get) == found, 30)
     crash(second)
     wait_for(lambda: ask(first, get) == found, 30)
+
+
+@pytest.mark.slow
+def test_reads_of_sets_and_streams_fail_over_to_smaller_shards(nodes):
+    first, remote, _ = started(nodes, {"dc1": {"r1": 1}, "dc2": {"r1": 2}}, **QUICK, debug_dc_delay_ms=0)
+    sets, streams = [f"set:{at}" for at in range(8)], [f"stream:{at}" for at in range(8)]
+    assert [first.call("sadd", key, "all", key) for key in sets] == [2] * len(sets)
+    assert [first.call("xadd", key, "1-1", "f", "v") for key in streams[1:]] == [b"1-1"] * 7
+    xread = "xread", "count", 5, "streams", *streams, *[0] * len(streams)
+    entries = first.call(*xread)
+    wait_for(lambda: remote.call("exists", *sets, *streams) == 15, 30)
+    supervisor = psutil.Process(first.pid)
+    datastore = psutil.Process(first.pid_of("datastore"))
+    supervisor.suspend()  # so it starts no other datastore
+    try:
+        datastore.kill()
+        wait_for(lambda: first.call("scard", sets[0]) == 2, 30)
+        assert sorted(first.call("sunion", *sets)) == [b"all", *map(str.encode, sets)]
+        assert (first.call("sinter", *sets), first.call("sdiff", *sets)) == ([b"all"], [b"set:0"])
+        assert first.call(*xread) == entries
+        assert first.call("xread", "streams", *streams, *["2-0"] * len(streams)) is None
+    finally:
+        supervisor.resume()
