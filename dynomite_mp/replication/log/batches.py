@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, Job, Work
-from dynomite_mp.protocol.log.entries import AT_ONE, AT_QUORUM, RESERVED, RESTATE, Entry, Operation, Write, pack
+from dynomite_mp.protocol.log.entries import AT_ONE, AT_QUORUM, RELOAD, RESERVED, RESTATE, Entry, Operation, Write, pack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     BLIND,
@@ -52,6 +52,7 @@ BYTES_MOST: Final = 4 << 20
 REMOTE_WRITES_MOST: Final = 4096
 """Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
+SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace a leader for being busy
 MERGE_IDLE_ROUNDS: Final = 30
 MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
 UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
@@ -381,6 +382,19 @@ class Batches:
             yield from self._run(batch)
         return batch
 
+    def _log_results(self, batch: Batch) -> Job[None]:
+        """Replace the commands that may have made a transaction slow by the values that they have computed. Otherwise
+        each would hang the datastores of all followers and datacenters too."""
+        datastore, later = self._copy.datastore, set[bytes]()
+        for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
+            keys = [key for write in work.writes for key in write[2]]
+            command = work.writes[0][3] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
+            if command and self._env.host.commands.may_hang(command):
+                parts = datastore.by_key(work.writes[0])
+                if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[0] == RELOAD for part in parts):
+                    work.writes = yield from datastore.values(keys, False, self._env.wall_ms())
+            later.update(keys if all(write[2] for write in work.writes) else [ALL_KEYS])
+
     def _run(self, batch: Batch) -> Job[None]:
         copy, host = self._copy, self._env.host
         seq, origins, record = copy.log.last + 1, copy.origins, None
@@ -389,7 +403,10 @@ class Batches:
             record = copy.record(self._term, seq, list(batch.journal), origins)
         elif not batch.works:
             return
+        began_us = host.monotonic_us()
         executed = yield from self._executor.run(batch.works, record, self._env.wall_ms)
+        if host.monotonic_us() - began_us > 1000 * SLOW_SHARE * self._env.limits.timeout_ms:
+            yield from self._log_results(batch)
         operations: list[Operation] = []
         for work, (origin, number, timestamp, known, source) in zip(batch.works, batch.heads, strict=True):
             if work.is_write:

@@ -275,6 +275,17 @@ def test_a_write_that_was_in_flight_when_a_single_rack_hung_is_executed_once():
     assert (replies, ask(other, "GET", "n")) == ([1], b"1")
 
 
+def test_a_request_that_has_hung_a_single_rack_hangs_no_other_datacenter():
+    world = started(0, 1, 1, remote=[(1, 1)])
+    machine, other = world.machines.values()
+    assert ask(machine, "SADD", "{poison1}x", "m") == 1
+    send(machine, (b"SUNIONSTORE", b"{poison1}", b"{poison1}x"), "DC_QUORUM", lambda *_: None)
+    world.run(5)
+    settled(world)
+    assert machine.poisons and not other.poisons
+    assert other.store.keys.values[b"{poison1}"] == machine.store.keys.values[b"{poison1}"]
+
+
 @pytest.mark.parametrize("down_s", [0.1, 3], ids=["it waits", "it is refused"])
 def test_a_request_that_cannot_fail_over_holds_up_only_its_own_keys(down_s):
     world = started(0, 1, 1, remote=[(1, 2)])
