@@ -2,13 +2,15 @@
 
 import contextlib
 import json
+import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, leader_first, log_stage, stored, total
-from tests.kit.cluster import LEVELS, many, rest, running_cluster
+from tests.kit.cluster import LEVELS, figures, many, rest, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.encryption_key import make_key
@@ -55,6 +57,23 @@ def assert_each_is_given_once(cluster, times):
 
 def test_several_io_workers_give_each_value_and_job_once(cluster):
     assert_each_is_given_once(cluster, 50)
+
+
+def test_a_request_does_not_wait_behind_all_of_another_client_s_pipeline(cluster):
+    """While the leader's datastore is stopped, a node reads only the first 2,048 commands of the pipeline."""
+    leader = cluster.leader_of(b"n")
+    with leader.connect(30) as bulk, leader.connect(30) as other, ThreadPoolExecutor(1) as pool:
+        os.kill(pid := leader.pid_of("datastore"), signal.SIGSTOP)
+        try:
+            sending = pool.submit(lambda: [bulk.send("INCR", "n") for _ in range(10_000)])
+            wait_for(lambda: figures(leader)["client_paused"], 30, "the pause of the pipeline")
+            other.send("INCR", "n")
+            wait_for(lambda: figures(leader)["client_requests_in_flight"] == 2049, 30, "the other request")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert other.reply() <= 2049
+        sending.result()
+        assert [bulk.reply() for _ in range(10_000)][-1] == 10_001
 
 
 def test_encryption_changes_no_guarantee(tmp_path):

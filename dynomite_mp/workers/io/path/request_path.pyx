@@ -67,14 +67,14 @@ from dynomite_mp.workers.io.path.placing cimport (
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
-from dynomite_mp.workers.io.path.source_conn cimport SourceConn
+from dynomite_mp.workers.io.path.source_conn cimport PIPELINE_MOST, SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release
+from dynomite_mp.workers.links.request cimport Request, Slot, queue_len, queue_push, request_new, request_release
 
 from dynomite_mp.membership.token import hash_kind
 
@@ -310,6 +310,8 @@ cdef class RequestPath(DataPath):
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
+            source.set_pause(PAUSE_BUDGET)
+        elif queue_len(&source.queue) >= PIPELINE_MOST and not source.frames_replies:
             source.set_pause(PAUSE_BUDGET)
         return TAKEN
 

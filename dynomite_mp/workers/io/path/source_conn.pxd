@@ -6,6 +6,9 @@ from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request, RequestQueue
 
+cdef enum:
+    PIPELINE_MOST = 2048            # unanswered requests of one client; other clients' requests wait behind them
+
 
 cdef class SourceConn(Conn):
     cdef DataPath path
@@ -46,7 +49,6 @@ cdef class SourceConn(Conn):
     cdef bint has_direct_read(self) noexcept
     cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept
-    cdef void settle(self, Request* request) noexcept
     cdef int flush_done(self) except -1
     cdef int finish(self) except -1
     cdef void part(self) noexcept

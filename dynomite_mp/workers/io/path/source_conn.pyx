@@ -4,8 +4,8 @@ This is the base class of client_conn and peer_in_conn. It has the reply queue, 
 it holds and closes the connection. The subclasses do the parsing.
 
 Invariants:
-- the connection is not read while pause_bits is set: it is over its soft budget or held, or the process is short of
-  memory;
+- the connection is not read while pause_bits is set: it is over its soft budget of bytes or of requests, or held, or
+  the process is short of memory;
 - a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow), unless
   it can travel in the same stream of the replication log (log_path.order);
 - unsent replies never pause reading; past the hard limit the connection is closed.
@@ -46,7 +46,7 @@ cdef class SourceConn(Conn):
 
     cdef int deliver(self, Request* request, const char* p, size_t n) except -1:
         """Send the reply to a request, or park it in the request if earlier ones are unanswered."""
-        self.settle(request)
+        self.in_flight_bytes -= request.size
         if queue_head(&self.queue) == request:
             self.queue.head += 1
             request.state = REQUEST_ANSWERED
@@ -65,6 +65,9 @@ cdef class SourceConn(Conn):
             request.reply_len = n
             request.state = REQUEST_DONE
             self.parked_bytes += n
+        if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2 and (
+                self.frames_replies or queue_len(&self.queue) <= PIPELINE_MOST // 2):
+            self.clear_pause(PAUSE_BUDGET)
         self.path.slab.add_one(self.path.cells.responses, self.path.cells.response_bytes, n)
         if buf_len(&self.outbuf) + self.parked_bytes > self.path.client_hard_bytes:
             self.check_limits()
@@ -200,12 +203,6 @@ cdef class SourceConn(Conn):
             self.resume()
             if buf_len(&self.inbuf) or self.has_whole:
                 self.poll.mark_ready(self)
-
-    cdef void settle(self, Request* request) noexcept:
-        """Remove an answered request's bytes from the soft budget."""
-        self.in_flight_bytes -= request.size
-        if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2:
-            self.clear_pause(PAUSE_BUDGET)
 
     cdef int check_limits(self) except -1:
         cdef size_t held = buf_len(&self.outbuf) + self.parked_bytes
