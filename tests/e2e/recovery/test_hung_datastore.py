@@ -52,6 +52,30 @@ def test_status_and_health_name_a_datastore_that_hangs(cluster: Cluster) -> None
     wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
 
 
+def test_a_node_with_a_hung_datastore_answers_commands_without_keys(cluster: Cluster) -> None:
+    """Clients send them when they connect. The first one goes out before the node has noticed the fault."""
+    cluster.wait_leading()
+    node = next(one for one in cluster.nodes[:2] if one is not cluster.leader_of(b"k"))
+    library = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)"
+    os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        with node.connect(30) as client:
+            assert b"role:" in client.call("INFO")
+            assert int(client.call("TIME")[0]) > 0
+            assert client.call("CONFIG", "GET", "port")[0] == b"port"
+            assert client.call("EVALSHA", client.call("SCRIPT", "LOAD", "return 7"), 1, "k") == 7
+            assert client.call("FUNCTION", "LOAD", library) == b"lib"
+            assert client.call("FCALL", "f", 1, "k") == 1
+            assert client.call("SLOWLOG", "LEN") >= 0
+            assert client.call("HELLO", 3)[b"proto"] == 3
+            assert list(client.call("CONFIG", "GET", "port")) == [b"port"]
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
+    with node.store() as store:
+        wait_for(lambda: store.call("FUNCTION", "LIST"), 30, "the library at the datastore that hung")
+
+
 @pytest.mark.parametrize("at", [0, 2], ids=["in memory", "on disk"])
 def test_a_replica_that_is_stuck_in_a_script_is_restarted(cluster: Cluster, at: int) -> None:
     cluster.wait_leading()

@@ -101,7 +101,7 @@ class Administration:
         """Run CONFIG SET on the local datastore, and broadcast it if the datastore accepts it."""
         if sets_flags(words):
             return await self._events.set_flags(session, words)
-        reply = await self._context.ask(session, *words)
+        reply = await self._context.ask_datastore(session, *words)
         if not is_error(reply):
             await self._context.broadcasts.ask(
                 self._context.whom_to_tell(session), "configure", self._context.broadcasts.place, words

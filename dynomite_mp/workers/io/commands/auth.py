@@ -143,7 +143,7 @@ class Auth:
 
     async def _without_secrets(self, session: Session, words: list[bytes]) -> bytes:
         """CONFIG GET, with the datastore's passwords shown as empty."""
-        reply = await self._context.ask(session, *words)
+        reply = await self._context.ask_datastore(session, *words)
         if is_error(reply):
             return reply
         parts = elements_of(reply)

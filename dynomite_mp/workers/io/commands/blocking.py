@@ -383,8 +383,8 @@ class BlockedClients:
         of_any = await self._pop_any(waiter.session, waiter.form)
         found = of_any or await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
-            about = (self._context.ask(waiter.session, *words) for words in ((b"INFO", b"server"), (b"TYPE", key)))
-            found = told_of_loss(found, *await asyncio.gather(*about))
+            server = await self._context.ask_datastore(waiter.session, b"INFO", b"server")
+            found = told_of_loss(found, server, await self._context.ask(waiter.session, b"TYPE", key))
         waiter.is_trying = False
         while waiter.passed:
             self._stir(waiter.passed.pop())

@@ -48,7 +48,7 @@ class CommandInfo:
         return Later(self._answer(name, session, words))
 
     async def _answer(self, name: str, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._context.ask(session, *words[: 1 if name == "command|count" else None])
+        reply = await self._context.ask_datastore(session, *words[: 1 if name == "command|count" else None])
         if not is_error(reply):
             await self._newer.learn()
             return self._sifters[name](session, words[2:], reply)

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
+from dynomite_mp.errors import Fate
 from dynomite_mp.membership.continuum import continuum_of
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.slots import Member
@@ -17,6 +18,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.databases import anchor, named
 from dynomite_mp.protocol.redis.framer import frame_keys
+from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.shards import shard_counts
@@ -32,6 +34,7 @@ ANSWER_S: Final = 12.0  # a busy datastore may take seconds to respond again
 LOGGED_POLL_S: Final = 0.001
 TRIED_KEYS: Final = 10_000
 LEADER_LOST: Final = error_line("outcome_unknown")
+NO_DATASTORE: Final = (error_line("datastore_refused"), b"-LOADING ", b"-BUSY ")
 
 T = TypeVar("T")
 
@@ -127,8 +130,32 @@ class CommandContext:
         """Send a command like `send`, in the session's database."""
         return self.send(session, request(*words), session.database)
 
+    async def ask_datastore(self, session: Session | None, *words: bytes | str | int) -> bytes:
+        """Send one command like `send_to_datastore`."""
+        return (await self.send_to_datastore(session, [request(*words)]))[0]
+
+    async def send_to_datastore(self, session: Session | None, requests: Sequence[bytes]) -> list[bytes]:
+        """Send requests without keys to this node's datastore, or to a leader's if this one is down or silent.
+
+        A node without its datastore still serves keys, so it keeps its clients, and they need these commands too.
+        The requests must do no harm if both datastores execute them.
+        """
+        own = asyncio.gather(*(self.send(session, asked) for asked in requests))
+        if not self.conversations.is_logged:
+            return await own
+        await asyncio.wait([own], timeout=self.config.peer_silence_ms / 1000)
+        if own.done() and not any(reply.startswith(NO_DATASTORE) for reply in own.result()):
+            return own.result()
+        replies = [await self.read_at_leader(session, [anchor(0)], asked) for asked in requests]
+        return await own if any(fate(reply) & Fate.OPEN for reply in replies) else replies
+
     async def send_transaction(
-        self, session: Session, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b""
+        self,
+        session: Session | None,
+        keys: Sequence[bytes],
+        how: bytes,
+        requests: Sequence[bytes] = (),
+        watch: bytes = b"",
     ) -> bytes:
         """Send a transaction to the owner of `keys`."""
         if self.conversations.has_older_nodes:
@@ -146,7 +173,7 @@ class CommandContext:
             return await self.read_at_leader(session, keys, asked)
         return await self.send_transaction(session, keys, transactions.SINGLE, [asked])
 
-    async def read_at_leader(self, session: Session, keys: Sequence[bytes], asked: bytes) -> bytes:
+    async def read_at_leader(self, session: Session | None, keys: Sequence[bytes], asked: bytes) -> bytes:
         """Run a read at the leader. If the leader is lost, retry for up to `timeout` from the first loss.
 
         One loss can fail several attempts, because each connection and each relaying node detects it separately.

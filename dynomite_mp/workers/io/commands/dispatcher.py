@@ -277,6 +277,8 @@ class Dispatcher:
         if isinstance(row, Described):
             return self._newer.carry_out(row, words)
         verdict = self._handlers[row.name](session, words) if row.name in self._handlers else None
+        if verdict is None and row.routing == "local_node" and self.context.conversations.is_logged:
+            return Later(self.context.ask_datastore(session, *words), may_overlap=True)
         if session.is_watching and row.access == "read" and row.key_spec != "none":
             if verdict is None:
                 return Later(self._transactions.read(session, row, words))

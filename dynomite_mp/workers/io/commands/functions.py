@@ -8,6 +8,7 @@ datastore's functions that is at most a second old.
 import asyncio
 import logging
 from pathlib import Path
+from typing import Final
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.node.paths import LIBRARIES_FILE
@@ -21,6 +22,8 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, In
 from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
+
+LIST: Final = request(b"FUNCTION", b"LIST", b"WITHCODE")
 
 
 class Functions:
@@ -102,15 +105,15 @@ class Functions:
             self._has_looked = True
             self._context.spawn(self._libraries.tell(libraries_in(listed), is_found=True))
 
-    def _listed(self) -> asyncio.Future[bytes]:
-        return self._context.send(None, request(b"FUNCTION", b"LIST", b"WITHCODE"))
+    async def _listed(self) -> bytes:
+        return (await self._context.send_to_datastore(None, [LIST]))[0]
 
     def _change(self, session: Session, words: list[bytes]) -> Verdict:
         return Instead(request(*words)) if self._context.is_alone else Later(self._everywhere(session, words))
 
     async def _everywhere(self, session: Session, words: list[bytes]) -> bytes:
         async with self._turn:
-            replies = await asyncio.gather(self._listed(), self._context.send(None, request(*words)), self._listed())
+            replies = await self._context.send_to_datastore(None, [LIST, request(*words), LIST])
             if refusal := next(filter(is_error, (replies[1], *replies)), None):
                 return refusal
             await self._context.broadcasts.ask(OWN_NODE, "other_functions")

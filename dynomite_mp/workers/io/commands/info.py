@@ -37,7 +37,7 @@ class Info:
         if session.database and not context.is_alone and words[1:] and set(map(bytes.lower, words[1:])) <= OF_COMMANDS:
             asked = request(*words)
             return await context.read_at_leader(session, context.keys_of(session, asked), asked)
-        reply = await context.ask(session, *words)
+        reply = await context.ask_datastore(session, *words)
         if is_error(reply):
             return reply
         text = info_without_positions(text_of(reply).removeprefix(b"txt:"), context.positions)

@@ -51,7 +51,7 @@ class KeyEvents:
             self._start_listening()
 
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._context.ask(session, *words)
+        reply = await self._context.ask_datastore(session, *words)
         if not is_error(reply):
             await self._flags.tell({FLAGS: words[3]}, session)
             if self._listener is not None:

@@ -42,7 +42,7 @@ class NewerCommands:
         async with self._turn:
             if not self.is_due:
                 return
-            reply = await context.send(None, request(b"COMMAND"))
+            reply = await context.ask_datastore(None, b"COMMAND")
             self._good_until_s = context.loop.time() + (REFUSED_S if is_error(reply) else KNOWN_S)
             if not is_error(reply):
                 parser = DIALECTS[context.config.data_store].replies()

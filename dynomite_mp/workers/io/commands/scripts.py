@@ -202,7 +202,7 @@ class Scripts:
         At a quorum level it fails at a partitioned node, because the client would get NOSCRIPT at its next node.
         """
         context = self._context
-        if is_error(reply := await context.ask(session, *words)):
+        if is_error(reply := await context.ask_datastore(session, *words)):
             return reply
         await context.broadcasts.ask(context.whom_to_tell(session), verb, *args)
         if context.conversations.is_logged and session.write_consistency != Consistency.DC_ONE:

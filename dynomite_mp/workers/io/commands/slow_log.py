@@ -201,7 +201,7 @@ class SlowLog:
         return await self._datacenter.entries(await self._read_datastore(with_own=True))
 
     async def _get(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._context.ask(session, *words)
+        reply = await self._context.ask_datastore(session, *words)
         if is_error(reply):
             return reply
         count = integer_of(words[2]) if len(words) > 2 else SHOWN
@@ -210,7 +210,7 @@ class SlowLog:
         return array_of((await self._all(reply))[: None if count == -1 else count])
 
     async def _count(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._context.ask(session, *words)
+        reply = await self._context.ask_datastore(session, *words)
         if is_error(reply):
             return reply
         if self._covers_datacenter:
@@ -223,7 +223,7 @@ class SlowLog:
         await self._context.broadcasts.ask(OWN_NODE, "empty_slow_log")
         if self._context.conversations.is_logged:
             await self._datacenter.reset()
-        return await self._context.ask(session, *words)
+        return await self._context.ask_datastore(session, *words)
 
 
 def _parsed(entry: bytes) -> slow_entries.Logged:
