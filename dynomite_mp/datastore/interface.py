@@ -121,7 +121,7 @@ class Applied:
     replaced: set[bytes] = field(default_factory=set)
     """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""
     has_moved_keys: bool = False
-    """During a sync, a write that names no key may have moved stale keys to where the scan has already been."""
+    """A write that names no key may have moved stale keys to where a scan has already been."""
 
 
 class Executor(Protocol):

@@ -136,6 +136,11 @@ class Copier:
         """Begin again, because keys may have moved behind the scan. What is already copied stays."""
         self._scan_anew(FULL)
 
+    def note_moved_keys(self) -> None:
+        """An entry has moved keys that it does not name, so a scan that is under way may miss them."""
+        if self.is_scanning:
+            self._scan_anew(FULL if self.goal is Goal.SYNC else self._passes)
+
     def follow(self, leader: str, log_info: LogInfo) -> None:
         """Take note that the replica's log is now a prefix of this leader's."""
         has_cursors = self._source and self._env.peers.is_current(self._source)  # version 1 does not check them

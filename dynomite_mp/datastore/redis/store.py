@@ -31,6 +31,7 @@ from dynomite_mp.datastore.redis.per_write import (
 )
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
+from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
 from dynomite_mp.datastore.redis.writes import Effects
@@ -225,6 +226,11 @@ class RedisStore:
                 elif write[0] == RELOAD or is_dirty:
                     for key in keys:
                         found.setdefault(key, entry.seq)
+                elif swapped := swapped_by(write):
+                    for key in in_others([*found, *(key for key in dirty if key not in replaced)], swapped):
+                        found.setdefault(key, entry.seq)
+                    applied.has_moved_keys = True
+                    writes.append(write)
                 elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
                     rules, script = opened(write[3])
                     writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
@@ -443,10 +449,13 @@ def _replaces(write: Write) -> bool:
 
 
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
-    """A write that failed makes its keys dirty, and so does one that has read a dirty key."""
+    """A write that failed makes its keys dirty, and so does one that has read or moved a dirty key."""
     kind, _, keys, _, expected, _ = write
     if is_error(reply):
         applied.refusal = trouble(reply).detail
+    elif swapped := swapped_by(write):
+        keys = in_others(applied.dirty, swapped)
+        applied.partial = [name for key in applied.partial for name in in_others([key], swapped) or [key]]
     elif applied.dirty and _replaces(write):
         for key in keys:
             if applied.dirty.pop(key, None) is not None:

@@ -7,11 +7,15 @@ A follower that had to reload a key could be elected first, and would then have 
 
 The values are read right after the transaction. Nothing can write in between, because only this connection writes the
 shard's keys. So they are the values at the end of the entry, and go into the last operation that writes each key.
+
+The checks of an entry do not follow a key through a SWAPDB. So an entry with one has the values of all keys that it
+writes in the swapped databases, under each name that they can have there, and behind the last SWAPDB.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 
 from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
 from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, RELOAD, REPLAY, Write
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
@@ -26,12 +30,15 @@ def with_values(
     """
     last: dict[bytes, int] = {}  # the operation that gets each key's value
     kept: list[list[Write]] = [[] for _ in operations]
+    swaps = [(at, pair) for at, writes in enumerate(operations) for write in writes if (pair := swapped_by(write))]
+    swapped = sorted({database for _, pair in swaps for database in pair})
     for at, writes in enumerate(operations):
         for write in writes:
-            if write[0] == CANCELLED or (write[0] != RELOAD and last.keys().isdisjoint(write[2])):
+            moved = in_others(write[2], swapped) if swapped else ()
+            if write[0] == CANCELLED or (write[0] != RELOAD and not moved and last.keys().isdisjoint(write[2])):
                 kept[at].append(write)
                 continue
-            last |= dict.fromkeys(write[2], at)
+            last |= dict.fromkeys((*write[2], *moved), max(at, swaps[-1][0]) if moved else at)
             if are_merged[at] and write[0] not in (RELOAD, EXPECT):
                 kept[at].append(write)
     for write in (yield from values(list(last), False, now_ms)):

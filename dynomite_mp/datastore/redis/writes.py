@@ -180,6 +180,8 @@ class Effects:
             if (command := absolute(asked, calls.now_ms)) is not asked:
                 words = words_in(command)
             calls.writes.extend(self.writes_of(calls.database, row_of(words) or row, words, command, reply))
+            if row.name == "swapdb":  # unknown_effects finds the keys that it concerns
+                calls.writes.append((RELOAD, calls.database, (), b"", b"", 0))
 
 
 def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:

@@ -188,6 +188,8 @@ class Status(NamedTuple):
     """It knows the highest epoch that it can have voted in. Until then it follows nobody."""
     can_vote: bool = True
     """False while it cannot write its ballot. The pre-vote must not count a vote that will not come."""
+    may_repeat: bool = False
+    """Of a leader: it began with keys but no position, so it cannot tell which requests those keys already reflect."""
 
     @property
     def role(self) -> Role:

@@ -7,6 +7,7 @@ Invariants:
 - a request that is refused was never sent. One that was sent and is given up gets "outcome unknown";
 - this node reads directly only from replicas that have every write that it has been answered;
 - a request that may have hung or crashed one leader's datastore is not sent to another leader;
+- a write is sent again only to a leader that knows whether its datastore has executed it;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
   write ahead of such a read.
 """
@@ -76,6 +77,7 @@ class Coordinator:
         self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
         self._status: Status | None = None  # of the leader
         self._since = 0
+        self._term = 0  # of the last leader
         self._leaderless_ms: float | None = env.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
@@ -302,6 +304,10 @@ class Coordinator:
         self._since = status.commit[1]
         for pending in stream.stuck_elsewhere(leader):
             self._give_up(pending, "outcome_unknown")
+        if status.may_repeat and status.term != self._term:
+            for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
+                self._give_up(pending)
+        self._term = status.term
         stream.set_leader(leader, status.term)
         self._set_in_sync(status.in_sync)
         if status.role is Role.ISOLATED_LEADER:  # it must not execute these

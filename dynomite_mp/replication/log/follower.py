@@ -143,9 +143,9 @@ class Follower:
 
     def _copy_job(self) -> Job[None] | None:
         copy, copier = self._copy, self._copier
-        if copy.needs_full_scan:
-            copy.needs_full_scan = False
-            copier.sync_all_keys()
+        if copy.has_moved_keys:
+            copy.has_moved_keys = False
+            copier.note_moved_keys()
         if self._hand_over is not None and self._hand_over.is_done:
             self._hand_over = None
             copier.start(Goal.MERGE, [Pass()])

@@ -76,7 +76,7 @@ class LocalCopy:
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
         self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
-        self.needs_full_scan = False  # during a sync, an entry has moved keys that it does not name
+        self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = self._load_ballot()
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
@@ -366,7 +366,8 @@ class LocalCopy:
             if page[0].seq != seq + 1:
                 break
             # The log has these entries, so the journal does not cover a kill before the result is checked.
-            keys = (key for entry in page for key in entry.keys if key not in self.dirty)
+            keys = [key for entry in page for key in entry.keys if key not in self.dirty]
+            keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
             unchecked = dict(sorted((self.dirty | dict.fromkeys(keys, seq + 1)).items(), key=lambda item: item[1]))
             self.origins = yield from self._execute(page, unchecked)
             seq = page[-1].seq
@@ -404,7 +405,7 @@ class LocalCopy:
         term, seq = entries[-1][:2]
         record = self.record(term, seq, journal, origins, stored_dirty)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
-        self.needs_full_scan |= applied.has_moved_keys
+        self.has_moved_keys |= applied.has_moved_keys
         if applied.replaced or not applied.dirty.keys() <= self.dirty.keys():
             self.refusal = applied.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}

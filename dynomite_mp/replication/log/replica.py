@@ -125,6 +125,7 @@ class Replica:
             lags=role.lags(),
             remote=role.exchange.status() if role.exchange else None,
             admitted=role.admission.member,
+            may_repeat=role.may_repeat,
         )
 
     @property

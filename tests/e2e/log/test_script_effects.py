@@ -9,7 +9,7 @@ import pytest
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total
-from tests.kit.cluster import many
+from tests.kit.cluster import contents, many
 from tests.kit.nodes import wait_for
 
 LARGE = [b"%04d" % number + os.urandom(500) for number in range(1000)]
@@ -94,6 +94,40 @@ def test_a_write_with_an_unknown_effect_travels_as_a_value(cluster, commands):
     assert not any(map(is_error, replies)), replies
     wait_for(lambda: all(stored(node, "LRANGE", "sorted", 0, -1) == [b"2", b"1"] for node in cluster.nodes))
     assert total(cluster, "log_reloaded_keys") == reloaded
+
+
+@pytest.mark.parametrize(
+    "calls",
+    [
+        "redis.call('MOVE', 'k', 1) redis.call('SWAPDB', 1, 2)",
+        "redis.call('SWAPDB', 0, 2) redis.call('INCR', 'k')",
+        "redis.call('SWAPDB', 0, 1) redis.call('SELECT', 1) redis.call('INCR', 'k') redis.call('SWAPDB', 1, 2)",
+    ],
+    ids=["value before", "missing behind", "between two"],
+)
+def test_the_keys_of_an_entry_follow_a_swap_of_databases(cluster, calls):
+    in_memory(cluster)
+    leader, follower, _ = leader_first(cluster)
+    assert [follower.call("INCRBY", "k", 7), follower.call("EVAL", calls, 0)] == [7, None]
+    assert list(contents(leader, database=2)) == [b"k"]
+    cluster.wait_equal(2)
+
+
+def test_a_dirty_key_follows_a_swap_of_databases(cluster):
+    """The follower lacks the key as if it had expired there, and applies the swap before it has reloaded it."""
+    in_memory(cluster)
+    leader, follower, _ = leader_first(cluster)
+    with at_level(leader, "DC_QUORUM") as client:
+        assert client.call("SET", "k", "v", "EX", 1000) == b"OK"
+        wait_for(lambda: stored(follower, "UNLINK", "k"))
+        worker = follower.pid_of("io[0]")
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            assert client.call("PERSIST", "k") == 1
+            assert client.call("EVAL", "return redis.call('SWAPDB', 0, 2)", 0) == b"OK"
+        finally:
+            os.kill(worker, signal.SIGCONT)
+    wait_for(lambda: list(contents(follower, database=2)) == [b"k"])
 
 
 def test_a_crash_during_a_script_costs_only_its_keys(cluster):

@@ -37,13 +37,15 @@ def test_a_request_that_crashes_datastores_never_reaches_a_third(words, crashes)
     assert (len(crashed), outcomes) == (crashes, [Outcome.UNKNOWN])
 
 
-def test_a_leader_that_has_lost_its_position_does_not_execute_a_request_again():
+@pytest.mark.parametrize("is_logged", [True, False])
+def test_a_leader_that_has_lost_its_position_does_not_execute_a_request_again(is_logged):
     world, outcomes = started(racks=2), []
     leader, follower = leader_first(world)
     follower.stop_store()
     last = replica_of(leader).copy.log.last
     send(follower, (b"INCR", b"n"), "DC_QUORUM", lambda outcome, _: outcomes.append(outcome))
-    assert world.run(1, lambda: replica_of(leader).copy.log.last > last, every_us=0)
+    log = replica_of(leader).copy.log
+    assert world.run(1, lambda: stored(leader, "n") and log.last == last + is_logged, every_us=0)
     lose_position(leader)
     follower.store.keys = Keys()
     follower.start_store()
