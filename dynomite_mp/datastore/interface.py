@@ -180,6 +180,10 @@ class Datastore(Protocol):
     def is_full(self) -> bool: ...
 
     @property
+    def reading_bytes(self) -> int:
+        """The size of the values that `page_values` is reading, if that can block the datastore for long."""
+
+    @property
     def has_room(self) -> bool:
         """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""
 

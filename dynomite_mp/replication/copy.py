@@ -16,6 +16,7 @@ Invariants:
   the source adds to the scan's last page;
 - values depend only on the entries before them. If an election drops some of those, their keys become dirty, so a scan
   outlasts elections;
+- a receiver keeps its source while a value's size explains the wait. Otherwise it would block the next source too;
 - a read that blocks the leader's datastore ends in time. Otherwise each successor would be asked, and be replaced too;
 - a copy lacks the keys that have expired by the source's clock. So that clock counts like one of the receiver's own.
 """
@@ -33,7 +34,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values, frame_of
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
-from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting
@@ -247,8 +248,10 @@ class Copier:
         env, asked = self._env, self._asked
         if asked is None:
             return
-        if (received_ms := env.bulk.received_ms(self._source, (self._shard.name, VALUES))) > self._moved_ms:
-            self._moved_ms, self.progress = received_ms, self.progress + 1
+        status = env.peers.status_of(self._source, self._shard.name)
+        received_ms = env.bulk.received_ms(self._source, (self._shard.name, VALUES))
+        if (moved_ms := env.now_ms if status and status.is_reading else received_ms) > self._moved_ms:
+            self._moved_ms, self.progress = moved_ms, self.progress + 1
         patience_ms = 2 * (env.heartbeat_ms if env.peers.is_current(self._source) else env.limits.silence_ms)
         is_stalled = env.now_ms > self._moved_ms + env.limits.timeout_ms * (1 + self._failures)
         if self._source != self._leader and (is_stalled or env.peers.all[self._source].has_ended):
@@ -323,6 +326,7 @@ class Source:
         self._copy = copy
         self.fetches: dict[str, Fetch] = {}
         self._reading = 0
+        self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
@@ -341,6 +345,12 @@ class Source:
     def patience_ms(self) -> float:
         """How long the datastore may be silent in the running read, because a recent one has taken half as long."""
         return 2 * self._slow_ms if self._reading else 0.0
+
+    @property
+    def is_reading(self) -> bool:
+        """See Status. A datastore that takes longer than that counts as stuck."""
+        allowed_ms = self._copy.datastore.reading_bytes / COPIED_BYTES_PER_MS
+        return bool(self._reading) and self._env.now_ms < self._began_ms + allowed_ms
 
     @property
     def has_wrong_clock(self) -> bool:
@@ -377,8 +387,8 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
-        env, self._reading, began_ms = self._env, fetch.number, self._env.now_ms
-        if began_ms > self._slow_until_ms:
+        env, self._reading, self._began_ms = self._env, fetch.number, self._env.now_ms
+        if env.now_ms > self._slow_until_ms:
             self._slow_ms = 0.0
 
         def send(part: Values) -> None:
@@ -389,7 +399,9 @@ class Source:
         elif values:
             env.send(member, self._name, values)
         self._reading, self._answered[member] = 0, fetch.number
-        if (took_ms := env.now_ms - began_ms) > self._slow_ms:
+        if member in self._scans:
+            self._scans[member].used_ms = env.now_ms
+        if (took_ms := env.now_ms - self._began_ms) > self._slow_ms:
             self._slow_ms, self._slow_until_ms = took_ms, env.now_ms + UNUSED_TIMEOUTS * took_ms
 
     def read(self, reader: str, fetch: Fetch, owns: Owns = None) -> Job[Values | None]:

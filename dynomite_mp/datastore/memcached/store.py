@@ -164,6 +164,10 @@ class MemcacheStore:
         yield from self.pause()
         return []
 
+    @property
+    def reading_bytes(self) -> int:
+        return 0
+
     def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
         """A listing cannot be asked for a smaller page, and item_size_max bounds each value."""
         yield from ()

@@ -72,8 +72,9 @@ class RedisStore:
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = self._creates_consumers = True
-        self._is_near_limit = False
+        self._is_near_limit = self._is_on_disk = False
         self._largest_bytes = LARGEST_BYTES
+        self.reading_bytes = 0
 
     @property
     def evicts(self) -> bool:
@@ -118,8 +119,10 @@ class RedisStore:
 
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
-        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, request(b"INFO", b"server"), *TRIAL
-        expiretime, largest, server, *trial = yield Exchange(b"".join(questions), len(questions))
+        sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
+        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL
+        expiretime, largest, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
+        self._is_on_disk = b"\ndisk_" in persistence
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
         self._transactions.may_journal = not any(map(is_error, trial))
         self._note_largest(largest)
@@ -271,10 +274,13 @@ class RedisStore:
     def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
         """Measures a sample, because measuring a small value costs more than reading it."""
         step = -(-len(keys) // MEASURED_MOST)
-        steps = [(database, request(b"MEMORY", b"USAGE", key)) for database, key in map(split_name, keys[::step])]
+        sums = accumulate((yield from self._sizes(keys[::step])))
+        return next((at * step for at, total in enumerate(sums) if step * total > size_bytes), len(keys))
+
+    def _sizes(self, keys: Sequence[bytes]) -> Job[list[int]]:
+        steps = [(database, request(b"MEMORY", b"USAGE", key)) for database, key in map(split_name, keys)]
         replies = yield from self._transactions.one_by_one(steps, 2)
-        sums = accumulate(step * int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies)
-        return next((at * step for at, total in enumerate(sums) if total > size_bytes), len(keys))
+        return [int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies]
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._about_each(b"EXISTS", keys)
@@ -339,12 +345,12 @@ class RedisStore:
         without a deadline become MSETs, so that neither side takes a step of Python for each."""
         left, pieces = list(keys), Pieces(self.pause)
         if not left or is_portable or not self._has_expiretime or NAME_MARK in b"".join(left):
-            return (yield from self._dumps(left, is_portable, now_ms, pieces))
+            return (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
         groups = [left[at : at + MSET_KEYS] for at in range(0, len(left), MSET_KEYS)]
         steps = [(0, request(b"INFO", b"keyspace")), *((0, request(b"MGET", *names)) for names in groups)]
         sizes, *replies = yield from self._transactions.one_by_one(steps, 2)
         if any(map(is_error, replies)):
-            return (yield from self._dumps(left, is_portable, now_ms, pieces))
+            return (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
         writes, left = list[Write](), []
         for names, found in zip(groups, replies, strict=True):
             if len(found) >= PAGE_BYTES:
@@ -355,7 +361,16 @@ class RedisStore:
             writes += [(OVERWRITE, 0, keys, command, b"", 0)] if keys else ()
             writes += [_expiring(names[at], value, int(ends[at][1:])) for at, value in others if value is not None]
             left += [names[at] for at, value in others if value is None]
-        return writes + (yield from self._dumps(left, is_portable, now_ms, pieces))
+        return writes + (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
+
+    def _measured_dumps(self, keys: list[bytes], is_portable: bool, now_ms: int, pieces: Pieces) -> Job[list[Write]]:
+        """Every key is measured, because a sample would miss the one value whose DUMP takes seconds. The disk store
+        is not asked, because it would have to load each value into its workbench."""
+        self.reading_bytes = 0 if self._is_on_disk else sum((yield from self._sizes(keys)))
+        try:
+            return (yield from self._dumps(keys, is_portable, now_ms, pieces))
+        finally:
+            self.reading_bytes = 0
 
     def _large_page(self, names: list[bytes], found: bytes, now_ms: int, pieces: Pieces) -> Job[list[Write]]:
         ends = yield from self._about_each(b"PEXPIRETIME", names)
@@ -368,7 +383,7 @@ class RedisStore:
                 writes += _as_writes(0, name, (yield from pieces.of_string(name, value, deadline)), deadline)
                 if len(value) > PIECE_BYTES:  # the receiver may evict the key between two pieces
                     writes.insert(len(writes) - bool(deadline), _length_check(name, len(value)))
-        return writes + (yield from self._dumps(left, False, now_ms, pieces))
+        return writes + (yield from self._measured_dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. A stream or a hash with expiring fields is restored from the oldest form that
@@ -454,7 +469,7 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     if is_error(reply):
         applied.refusal = trouble(reply).detail
     elif swapped := swapped_by(write):
-        keys = in_others(applied.dirty, swapped)
+        keys = tuple(in_others(applied.dirty, swapped))
         applied.partial = [name for key in applied.partial for name in in_others([key], swapped) or [key]]
     elif applied.dirty and _replaces(write):
         for key in keys:

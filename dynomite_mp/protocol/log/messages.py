@@ -190,6 +190,8 @@ class Status(NamedTuple):
     """False while it cannot write its ballot. The pre-vote must not count a vote that will not come."""
     may_repeat: bool = False
     """Of a leader: it began with keys but no position, so it cannot tell which requests those keys already reflect."""
+    is_reading: bool = False
+    """It reads values for another replica, and their size explains the time that this has taken."""
 
     @property
     def role(self) -> Role:

@@ -112,7 +112,7 @@ class Replica:
             self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
-            is_member=ballot.is_member, can_vote=copy.can_promise,
+            is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
         )  # fmt: skip
         if not isinstance(role, Leader):
             return status

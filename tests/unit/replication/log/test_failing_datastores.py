@@ -55,6 +55,33 @@ def test_a_leader_that_has_lost_its_position_does_not_execute_a_request_again(is
     assert (stored(leader, "n"), outcomes, differences(world)) == (b"1", [Outcome.UNKNOWN], [])
 
 
+@pytest.mark.parametrize(("size_bytes", "sources"), [(500_000_000, 1), (100, 2)], ids=["large", "hung"])
+def test_a_sync_keeps_a_source_while_the_size_of_a_value_explains_its_silence(size_bytes, sources):
+    world, dumped = started(), []
+    leader, follower, victim = leader_first(world)
+    ask(leader, "SADD", "large", "x", **QUORUM)
+
+    def dump_slowly(machine, serve, answer):
+        def served(shard, connection, exchange):
+            is_dump = b"DUMP" in exchange.payload and b"large" in exchange.payload
+            dumped.extend([machine] * is_dump)
+            return world.at(12_000_000 * (is_dump and machine is follower), serve, shard, connection, exchange)
+
+        def answered(connection, payload, now_ms):
+            replies = answer(connection, payload, now_ms)
+            return [b":%d\r\n" % size_bytes] * len(replies) if b"USAGE" in payload else replies
+
+        machine._serve, machine.store.serve = served, answered
+
+    for machine in (leader, follower):
+        dump_slowly(machine, machine._serve, machine.store.serve)
+    lose_position(victim)
+    victim.start()
+    world.run(14)
+    settle(world)
+    assert (dumped, differences(world)) == ([follower, leader][:sources], [])
+
+
 def test_a_reload_replaces_a_value_of_several_messages_in_one_step():
     world, value = started(), b"x" * 20_000_000
     victim = leader_first(world)[1]
