@@ -178,7 +178,7 @@ class CatchUp:
                 self._start(Mode.FILLS, own[best])
         elif not is_filling:
             self._choose(sources)
-        self.is_filling = is_filling or self._awaits_pages() or (self._is_undecided and self._is_early)
+        self.is_filling = is_filling or self._awaits_pages() or (self._is_undecided and self._expects_source)
         self._has_served |= not self.is_filling
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
@@ -208,6 +208,12 @@ class CatchUp:
     def _is_early(self) -> bool:
         is_soon = self._env.now_ms < self._began_ms + MEET_SILENCES * self._env.limits.silence_ms
         return is_soon and self.may_hear_more()
+
+    @property
+    def _expects_source(self) -> bool:
+        """A shard whose keys have no position supplies them only after it has decided to keep them."""
+        statuses = (one.status for one in self._shippers.values() if one.status)
+        return self._is_early or any(one.is_filling and old_keys.HELD in one.origins for one in statuses)
 
     def _needs_fill(self, sources: Sources) -> bool:
         if self.holds_entries or not self._is_new:

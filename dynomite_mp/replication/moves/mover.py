@@ -493,5 +493,6 @@ def described(cluster_map: ClusterMap) -> str:
 
 
 def _can_fill(status: Status) -> bool:
-    """A shard of another datacenter starts to fill only when this leader has named its origin."""
-    return status.role is Role.LEADER and (status.remote is None or bool(known(RemoteStatus, status.remote).origin))
+    """A shard of another datacenter starts to fill only when this leader has named its origin, and has its keys."""
+    remote = None if status.remote is None else known(RemoteStatus, status.remote)
+    return status.role is Role.LEADER and (remote is None or (bool(remote.origin) and not remote.is_filling))

@@ -187,3 +187,11 @@ def test_an_operator_decides_about_keys_that_may_be_newer(keeps_files, is_own):
     choice = replica.remote_diagnosis().choices[-is_own]
     restored.happen(restored.life, restored.node.decide, Decide((), choice.leader, False))
     assert settle(world) == expected(changed=b"new") | (expected(deleted=b"old") if is_own else {})
+
+
+def test_an_empty_datacenter_waits_for_one_that_decides_about_its_keys():
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    first, second = world.members
+    first.store.execute([b"SET", b"old", b"v"], 0)
+    world.start()
+    assert ask(second, "GET", "old") == b"v"
