@@ -307,3 +307,17 @@ def test_half_of_the_racks_are_declared_lost(nodes):
     wait_stable(first)
     with checked_load([first], "DC_QUORUM"):
         assert read(first, list(values)) == values
+
+
+@pytest.mark.slow
+def test_a_removal_is_refused_if_the_remaining_node_has_too_little_memory(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 2}})
+    assert {first.call("set", f"large:{number}", "x" * 100_000) for number in range(60)} == {b"OK"}
+    with first.store() as store:
+        used_bytes = int(store.call("info", "memory").split(b"used_memory:")[1].split()[0])
+        assert store.call("config", "set", "maxmemory", used_bytes + (1 << 20)) == b"OK"
+    for verb in (["plan"], ["apply", "--yes"]):
+        done = first.command("topology", *verb, "--conf", str(first.conf_path), "--remove", address(second))
+        assert f"{address(first)} would need about" in done.stdout + done.stderr
+    assert done.returncode != 0
+    assert order(first)["version"] == 0
