@@ -21,7 +21,7 @@ STARTS_LOG: Final = "the cluster will run the replication log from now on, which
 LOSES_WRITES: Final = "writes that only the lost nodes have are lost; never start these nodes again with their data"
 NAMES_NO_PEER: Final = (
     "if the file of %s names no other node, replace its `tokens` with `join` after the change; otherwise it serves "
-    "alone after the loss of its disk, until another node reaches it"
+    "alone if it starts with an empty disk while no other node can reach it"
 )
 TABLE_BYTES: Final = 40  # of a key in Redis' hash table, which its figure for the data set leaves out
 NEARLY_FULL: Final = 0.9

@@ -249,6 +249,7 @@ class IoWorker(Worker):
         if self.context.index == 0:
             self._listeners.open_to_peers(self.context.sockets[1])
         self._timer.start()
+        await self._moves.await_members()
         await self._mode.start()
         self._path.shards.open()
         self._watch.start()
@@ -371,8 +372,7 @@ class IoWorker(Worker):
     def _take_view(self, view: ClusterView) -> None:
         self._members = view.members()
         self._topology_answer.take(view)
-        topology = self._log.known(view.topology)
-        self._mesh.swap(topology)
+        self._mesh.swap(topology := self._log.known(view.topology))
         self._follow_topology(topology)
         self._note_older()
 

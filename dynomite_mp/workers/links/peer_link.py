@@ -52,6 +52,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 BACKOFF_FIRST_MS = 50
 BACKOFF_MAX_MS = 1000
+MEMBER_BACKOFF_MS = 100  # for an absent member of a cluster map; see WorkerMoves.await_members
 ANSWER_S = 0.2  # the time in which a running node of this datacenter answers
 HANDSHAKE_S = 5.0  # a machine that fails during the handshake never closes the connection
 PEER_SETTING = "peer/"
@@ -239,6 +240,8 @@ class PeerLink:
         if why != self.last_error and not self.is_quiet:
             log.warning("peer %s: %s; trying again", self.node.address, why)
         self.last_error = why
+        if self.node.generation and self.index == 0 and not self._is_answered:
+            self._backoff_ms = min(self._backoff_ms, MEMBER_BACKOFF_MS)
         self._timer = self._loop.call_later(self._backoff_ms / 1000, self.start)
         self._backoff_ms = min(2 * self._backoff_ms, BACKOFF_MAX_MS)
 

@@ -25,7 +25,7 @@ from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
-from dynomite_mp.workers.links.peer_link import PeerLink
+from dynomite_mp.workers.links.peer_link import ANSWER_S, MEMBER_BACKOFF_MS, PeerLink
 from dynomite_mp.workers.links.store_stream import ACCESS
 
 log = logging.getLogger("dynomite_mp.io")
@@ -47,6 +47,8 @@ WITHOUT_LOG: Final = "keys move only with the replication log, and this node use
 MISPLACES: Final = WIRE_ERRORS["other_placement"].code
 WRITES: Final = "client_write_requests"
 CONFIRMED_S, ALONE_S = 3.0, 60.0  # for so long its nodes must not have changed before it pins them
+DIALLED_S: Final = ANSWER_S + MEMBER_BACKOFF_MS / 1000  # in this time, every running member tries to connect
+MAP_S, POLL_S = 2.0, 0.01  # the longest time from such a connection to the map
 OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
 
 Follow = Callable[[], None]
@@ -84,6 +86,7 @@ class WorkerMoves:
         self._views = views
         self._context = context
         self._placement = PlacementWatch(self._has_keys, self._has_used_datastore, self._follow_placement)
+        self._began_s = time.monotonic()
         self._identifying: asyncio.Task[None] | None = None
         self._keeper: MapKeeper | None = None
         if context.index == 0 and obstacle is not None:
@@ -147,6 +150,20 @@ class WorkerMoves:
     async def _identify(self) -> None:
         if self._context.config.datastore is not None and (found := await identify(self._context, self._path)):
             self._placement.note_datastore(found)
+
+    async def await_members(self) -> None:
+        """Return when a node that knows no other node may serve. It may have replaced a member whose file names no
+        peer. The other members then connect to it, and tell it the map. Only the first io worker sees them."""
+        context, stored = self._context, self._stored()
+        is_alone = self._views.is_member and len(list(self._views.view.topology.nodes())) == 1
+        if not is_alone or stored.map or stored.pinned or context.boot > 1 or not context.config.has_log:
+            return
+        await asyncio.sleep(self._began_s + DIALLED_S - time.monotonic())
+        end_s = time.monotonic() + (DIALLED_S if context.index else MAP_S)
+        while time.monotonic() < end_s and (context.index or context.port.slab.get("dnode_client_connections")):
+            if self._stored().map:
+                return
+            await asyncio.sleep(POLL_S)
 
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
