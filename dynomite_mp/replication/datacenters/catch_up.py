@@ -178,7 +178,7 @@ class CatchUp:
                 self._start(Mode.FILLS, own[best])
         elif not is_filling:
             self._choose(sources)
-        self.is_filling = is_filling or self._awaits_pages() or (self._is_undecided and self._expects_source)
+        self.is_filling = is_filling or self._awaits_pages() or self._expects_source
         self._has_served |= not self.is_filling
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
@@ -211,9 +211,12 @@ class CatchUp:
 
     @property
     def _expects_source(self) -> bool:
-        """A shard whose keys have no position supplies them only after it has decided to keep them."""
-        statuses = (one.status for one in self._shippers.values() if one.status)
-        return self._is_early or any(one.is_filling and old_keys.HELD in one.origins for one in statuses)
+        return self._is_undecided and (self._is_early or self.awaits_decision)
+
+    @property
+    def awaits_decision(self) -> bool:
+        """Whether a shard that is deciding about its keys may fill this one. A merged entry would prevent that."""
+        return self._is_new and any(old_keys.is_deciding(one.status) for one in self._shippers.values() if one.status)
 
     def _needs_fill(self, sources: Sources) -> bool:
         if self.holds_entries or not self._is_new:

@@ -313,7 +313,7 @@ class Exchange:
 
         ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one[2][4])], []
         self._awaiting = [one for one in self._awaiting if not has(one[2][4])]
-        is_open = self._fork is None and not self.catch_up.holds_entries
+        is_open = self._fork is None and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
         for origin, held in list(self._held.items()) if is_open else ():
             mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
             while held and room > 0 and self._may_merge(origin, held[0][2], mine, has):

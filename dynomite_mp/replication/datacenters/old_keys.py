@@ -12,7 +12,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, entry_of
-from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.protocol.log.messages import Contents, RemoteStatus
 from dynomite_mp.replication.datacenters.origins import (
     MISSED_SWITCH,
     WRITTEN,
@@ -28,6 +28,10 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 
 HELD, HELD_BASE = slot(Slot.HELD), slot(Slot.HELD, 1)
 UNKNOWN: Final = {HELD: UNLIMITED}
+
+
+def is_deciding(status: RemoteStatus) -> bool:
+    return status.is_filling and HELD in status.origins
 
 
 def predate_switch(copy: LocalCopy) -> Job[bool]:

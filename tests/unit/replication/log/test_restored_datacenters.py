@@ -6,6 +6,7 @@ import pytest
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters.catch_up import FILL
 from dynomite_mp.replication.moves.ports import Stored
 from tests.sim.log.moves import MovingWorld, described
 from tests.sim.log.runs import ask, partition
@@ -195,3 +196,16 @@ def test_an_empty_datacenter_waits_for_one_that_decides_about_its_keys():
     first.store.execute([b"SET", b"old", b"v"], 0)
     world.start()
     assert ask(second, "GET", "old") == b"v"
+
+
+def test_an_empty_datacenter_that_has_served_gets_a_full_sync_of_keys_without_a_position():
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    first, second = world.members
+    for key in expected(old=0):
+        first.store.execute([b"SET", key, b"v"], 0)
+    second.start()
+    world.run(3)
+    first.start()
+    assert settle(world) == expected(old=b"v")
+    (replica,) = second.node.replicas.values()
+    assert replica.copy.origins[FILL] == 2
