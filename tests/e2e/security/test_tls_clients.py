@@ -75,6 +75,9 @@ def test_all_connections_to_the_datastore_use_tls(node, ca):
         assert many(client, [("WATCH", "w"), ("MULTI",), ("INCR", "w"), ("EXEC",)])[-1] == [1]  # a lent connection
         assert client.call("EVAL", "return redis.call('ECHO', 'inside')", 0) == b"inside"
         wait_for(lambda: b"lua" in monitor.reply(), what="the script's call")
+    with node.store() as store:  # while it is monitored, it takes seconds to quote another test's large value
+        assert store.call("AUTH", STORE_PASSWORD) == b"OK"
+        wait_for(lambda: b"flags=O" not in store.call("CLIENT", "LIST"), what="the end of the node's MONITOR")
 
 
 def test_large_values_reach_a_slow_reader_whole(node, ca):
