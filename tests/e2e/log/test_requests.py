@@ -76,6 +76,14 @@ def test_a_request_does_not_wait_behind_all_of_another_client_s_pipeline(cluster
         assert [bulk.reply() for _ in range(10_000)][-1] == 10_001
 
 
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_random_key_in_a_transaction_is_never_the_position(cluster, protocol):
+    with cluster.nodes[0].connect(30) as client:
+        client.call("HELLO", protocol)
+        replies = many(client, [("MULTI",), ("RANDOMKEY",), ("SET", "k", 1), *[("RANDOMKEY",)] * 20, ("EXEC",)])
+    assert replies[-1] == [None, b"OK", *[b"k"] * 20]
+
+
 def test_encryption_changes_no_guarantee(tmp_path):
     with log_stage(secure_server_option="rack", pem_key_file=make_key(tmp_path), **PATIENT) as stage:
         assert_each_is_given_once(stage.cluster, 100)

@@ -32,6 +32,7 @@ from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions
 
 WORD_BYTES: Final = 48  # overhead per argument
 OF_DATABASE: Final = frozenset({"dbsize", "keys", "randomkey"})
+RANDOM_KEY: Final = request(b"EVAL", b"return redis.call('RANDOMKEY')", 0)  # the leader hides the position from scripts
 OF_ALL_KEYS: Final = frozenset({"flushdb", "flushall", "move", "swapdb", "copy", "migrate"})
 """Writes that the node may have to execute itself. They then cannot keep their position within a transaction."""
 
@@ -228,6 +229,8 @@ class Transactions:
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
                 continue
+            if row.name == "randomkey" and not database and self._context.positions:
+                asked = RANDOM_KEY
             is_as_asked = not self._sets_deadlines or isinstance(row, Described) or row.resp3_shape == "script"
             pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
