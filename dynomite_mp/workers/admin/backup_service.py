@@ -126,12 +126,13 @@ class BackupService:
         own = [row for row in figures.cluster.replicas if row.address == view.topology.local.address]
         may_use_disk = config.data_store is not DataStore.REDIS and config.datastore is not None  # memcached's extstore
         syncs = figures.total("log_full_syncs")
+        has_foreign_keys = bool(own) and all(row.trouble == HAS_FOREIGN_KEYS for row in own)
         return {
             "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
             "last_sync": f"{figures.identity.started_at_s}-{syncs}" if syncs else "",  # each full sync has another
             "is_outside": bool(figures.total("outside_cluster")),
-            "has_foreign_keys": bool(own) and all(row.trouble == HAS_FOREIGN_KEYS for row in own),
+            "has_foreign_keys": has_foreign_keys or bool(figures.total("datastore_refused")),
             "cluster_name": SECURITY.identity.names[0],  # a reload may have changed it
             "cluster_names": SECURITY.identity.names,
             "seeds": config.seed_addresses,

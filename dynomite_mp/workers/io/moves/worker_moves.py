@@ -93,7 +93,7 @@ class WorkerMoves:
             self._keeper = MapKeeper(context, path, mesh, views, logs, follow, obstacle)
         self._logs, is_new = logs, not self._has_used_datastore()
         stored = self._stored()
-        is_upgraded = bool(stored.hashing) and not stored.datastore_address
+        is_upgraded = bool(stored.hashing) and not stored.data_store  # a managed datastore has no address either
         self._check = DatastoreCheck(
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
             compares_cluster=obstacle is not None and not is_upgraded,
