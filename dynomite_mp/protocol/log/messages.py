@@ -79,6 +79,7 @@ class Remains(IntEnum):
     NOTHING = 0
     KEYS = 1  # of this cluster and of unknown age, because the position is gone
     PART = 2  # old and new keys of an unfinished sync
+    ELSEWHERE = 3  # only in a Status, with any contents: the replica's keys are in the datastore that it used before
 
 
 class Handicap(IntEnum):

@@ -50,7 +50,10 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     if not rivals:
         return None
     choices = [Choice(_given_up(statuses[one]), leader=one) for one in (*whole, *rivals)]
-    return Diagnosis("no replica has a whole copy that is at least as new as the others' keys", (), choices)
+    reason = "no replica has a whole copy that is at least as new as the others' keys"
+    if any(statuses[one].remains == Remains.ELSEWHERE for one in rivals):
+        reason = "`servers` has changed, and the new datastores lack the shard's writes; correct it if it is wrong"
+    return Diagnosis(reason, (), choices)
 
 
 def _left_by(statuses: Mapping[str, Status]) -> str:
@@ -64,6 +67,8 @@ def _left_by(statuses: Mapping[str, Status]) -> str:
 
 
 def _given_up(status: Status) -> str:
+    if status.remains == Remains.ELSEWHERE:
+        return "the keys in the former datastores; only those in this node's new datastore stay"
     if status.remains == Remains.PART:
         return "the keys that its unfinished sync has not copied; they stay missing or stale"
     if status.remains:

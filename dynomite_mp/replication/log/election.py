@@ -117,9 +117,9 @@ def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
 
 
 def best(voters: Mapping[str, Status]) -> list[str]:
-    """Return the replicas that hold the most, apart from those that are partly synced."""
+    """Return the replicas that hold the most, apart from those that are partly synced or have another datastore."""
     ranks = {one: _holding(status) for one, status in voters.items() if status.is_open}
-    ranks = {one: rank for one, rank in ranks.items() if voters[one].remains != Remains.PART}
+    ranks = {one: rank for one, rank in ranks.items() if voters[one].remains < Remains.PART}
     return [one for one, rank in ranks.items() if rank == max(ranks.values())]
 
 

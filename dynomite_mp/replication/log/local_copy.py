@@ -303,12 +303,24 @@ class LocalCopy:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
         self.may_be_outdated |= bool(self.remains)
+        if self._has_other_address and self._lacks_acknowledged:
+            log.warning("shard %s: `servers` has changed, and this datastore lacks the replica's writes", self.name)
+            self.promise(has_other_datastore=True)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()
             address = sealed((self.datastore.address,))
             if self.datastore.address and self._disk.load("datastore") != address:
                 with suppress(OSError):  # a full disk is reported when an entry is appended
                     self._disk.save("datastore", address, sync=True)
+
+    @property
+    def _lacks_acknowledged(self) -> bool:
+        return (max(self.position, self.reach) if self.has_position else START) < self.ballot.floor
+
+    @property
+    def has_keys_elsewhere(self) -> bool:
+        """Whether the former datastore may still have its keys. A leader without them would later overwrite those."""
+        return self.ballot.has_other_datastore and self._lacks_acknowledged
 
     @property
     def _has_other_address(self) -> bool:

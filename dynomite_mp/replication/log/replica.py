@@ -114,6 +114,8 @@ class Replica:
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
         )  # fmt: skip
+        if self._awaits_former_datastore:
+            return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
         if not isinstance(role, Leader):
             return status
         in_sync = role.readable if self._is_readable else role.readable[1:]
@@ -127,6 +129,16 @@ class Replica:
             admitted=role.admission.member,
             may_repeat=role.may_repeat,
         )
+
+    @property
+    def _is_chosen(self) -> bool:
+        return self.copy.ballot.decision.leader == self._env.me or isinstance(self.role, Leader)
+
+    @property
+    def _awaits_former_datastore(self) -> bool:
+        """Only an operator knows whether `servers` is wrong. A sole replica overwrites no other one's datastore."""
+        has_peers = len(self.shard.members) > 1
+        return self.copy.has_keys_elsewhere and has_peers and not (self._is_chosen or self._env.limits.is_cache)
 
     @property
     def _needs_sync(self) -> bool:
@@ -517,6 +529,8 @@ class Replica:
         self._note_if_irreplaceable()
         self._watch_clock()
         self._meet_other_log()
+        if self._is_open and self.copy.ballot.has_other_datastore and not self.copy.has_keys_elsewhere:
+            self.copy.promise(has_other_datastore=False)
         self._set_can_lead()
         self._update_decision()
         statuses = self.statuses()
@@ -544,8 +558,8 @@ class Replica:
         patience_ms = max(BUSY_SHARE * limits.timeout_ms, self.source.patience_ms)
         is_stalled = self._job is not None and now_ms > since_ms + patience_ms
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
-        is_chosen = self.copy.ballot.decision.leader == self._env.me or isinstance(self.role, Leader)
-        can_lead = can_lead and not self._clock_error_us and (self.copy.remains is not Remains.PART or is_chosen)
+        can_lead = can_lead and not (self._clock_error_us or self._awaits_former_datastore)
+        can_lead = can_lead and (self.copy.remains is not Remains.PART or self._is_chosen)
         if can_lead != self._can_lead:
             self._can_lead, self._can_lead_ms, self._env.has_update = can_lead, now_ms, True
         if is_stalled and self.role is None and len(self.shard.members) == 1:  # reads fail over too

@@ -85,6 +85,8 @@ class Ballot:
     empty_at: int = 0
     """It was elected when all replicas had lost the keys of a topology change, and its log began empty behind this
     entry; 0: never."""
+    has_other_datastore: bool = False
+    """`servers` has changed, and the new datastore has not yet had all that the replica has acknowledged."""
 
     @property
     def merged_base(self) -> int:

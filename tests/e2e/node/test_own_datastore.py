@@ -1,6 +1,7 @@
 """A node keeps out of datastores and databases that are not its own."""
 
 import contextlib
+import json
 import shutil
 import socket
 import subprocess
@@ -9,6 +10,7 @@ import pytest
 
 from dynomite_mp.workers.io.moves.worker_moves import read_stored
 from tests.kit import rdb_values as kit
+from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster
 from tests.kit.nodes import CLIENT_PORT, STORE_PORT, wait_for
 
@@ -59,6 +61,14 @@ def test_the_datastore_of_a_stopped_cluster_is_refused_until_its_positions_are_d
         others = ("SCRIPT", "FLUSH"), ("FUNCTION", "FLUSH"), ("EVAL", "return redis.call('FLUSHALL')", 0), ("DEL", "k")
         assert refuses_all(copy, *keyless, *others, ("CONFIG", "SET", "notify-keyspace-events", "KEA"))
         copy.stop()
+        managed = nodes.start(cluster_name="staging")
+        assert managed.call("SET", "own", 1) == b"OK"
+        wait_for(lambda: read_stored(managed.directory / "data").hashing, 30)
+        managed.stop()
+        managed.conf["servers"] = servers_of(store)
+        managed.start(wait=False)
+        assert refuses_all(managed, ("FLUSHALL",))
+        managed.stop()
         renamed = nodes.start(cluster_name=["shop", "production"], servers=servers_of(store))
         wait_for(lambda: renamed.call("GET", "k") == b"v", 30, "the key")
         renamed.stop()
@@ -80,6 +90,7 @@ def test_only_its_own_cluster_takes_a_datastore_with_a_new_data_dir(nodes):
             node.start(wait=False)
         assert refuses_all(copy, ("FLUSHALL",), ("DBSIZE",))
         assert wait_for(lambda: [peer.call("KEYS", "*")], 30) != [[b"k"]]
+        assert json.loads(get(copy, "/backup/node")[1])["has_foreign_keys"]  # so it may be the source of an import
         copy.stop(), peer.stop()
         assert b"rdb_changes_since_last_save:%b\r" % before in ask(store, "INFO", "persistence")
         shutil.rmtree(owner.directory / "data")
@@ -157,3 +168,40 @@ def test_flushall_leaves_the_databases_of_another_application(nodes):
                 assert [client.call(*words) for words in commands][-1] in (b"OK", [b"OK"])
             assert [ask(store, "GET", "k", database=database) for database in range(3)] == [None, None, b"1"]
         assert ask(store, "GET", "after", database=1) == b"1"
+
+
+def test_replicas_that_all_start_with_other_datastores_wait_for_their_keys(nodes):
+    first, second = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, write_consistency="DC_QUORUM")
+
+    def restart(node, store):
+        node.stop()
+        node.conf["servers"] = servers_of(store)
+        node.start(wait=False)
+
+    def restart_all(*stores):
+        first.stop(), second.stop()
+        for node, store in zip(made, stores, strict=True):
+            node.conf["servers"] = servers_of(store)
+            node.start(wait=False)
+        wait_for(lambda: "`servers` has changed" in recover().stdout, 60, "the diagnosis")
+        assert isinstance(first.call("GET", "k"), Exception)
+
+    def recover(*options):
+        return first.command("recover", "--conf", str(first.conf_path), *options)
+
+    with kit.server() as one, kit.server() as other, kit.server() as empty, kit.server() as unrelated:
+        first.conf["servers"], second.conf["servers"] = servers_of(one), servers_of(other)
+        Cluster(made).start()
+        wait_for(lambda: first.call("SET", "k", "v") == b"OK", 30, "a write")
+        ask(unrelated, "SET", "theirs", 1)
+        restart_all(empty, unrelated)
+        restart_all(empty, unrelated)  # the empty datastore now has a record
+        restart(first, one)
+        wait_for(lambda: first.call("GET", "k") == b"v", 60, "the key")
+        restart(second, other)
+        wait_for(lambda: second.call("SET", "k", "w") == b"OK" and ask(other, "GET", "k") == b"w", 60, "a write")
+        assert ask(unrelated, "KEYS", "*") == [b"theirs"]
+        ask(unrelated, "FLUSHALL")
+        restart_all(empty, unrelated)  # now on purpose
+        assert recover("--elect", second.host).returncode == 0
+        wait_for(lambda: first.call("SET", "new", 1) == b"OK", 60, "a write to the empty shard")
