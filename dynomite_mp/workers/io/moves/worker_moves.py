@@ -156,7 +156,7 @@ class WorkerMoves:
         peer. The other members then connect to it, and tell it the map. Only the first io worker sees them."""
         context, stored = self._context, self._stored()
         is_alone = self._views.is_member and len(list(self._views.view.topology.nodes())) == 1
-        if not is_alone or stored.map or stored.pinned or context.boot > 1 or not context.config.has_log:
+        if not is_alone or stored.map or stored.pinned or context.boot > 1 or self._obstacle is None:
             return
         await asyncio.sleep(self._began_s + DIALLED_S - time.monotonic())
         end_s = time.monotonic() + (DIALLED_S if context.index else MAP_S)
