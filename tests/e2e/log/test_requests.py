@@ -60,7 +60,7 @@ def test_several_io_workers_give_each_value_and_job_once(cluster):
 
 
 def test_a_request_does_not_wait_behind_all_of_another_client_s_pipeline(cluster):
-    """While the leader's datastore is stopped, a node reads only the first 2,048 commands of the pipeline."""
+    """While the leader's datastore is stopped, a node reads only the first 128 commands of the pipeline."""
     leader = cluster.leader_of(b"n")
     with leader.connect(30) as bulk, leader.connect(30) as other, ThreadPoolExecutor(1) as pool:
         os.kill(pid := leader.pid_of("datastore"), signal.SIGSTOP)
@@ -68,10 +68,10 @@ def test_a_request_does_not_wait_behind_all_of_another_client_s_pipeline(cluster
             sending = pool.submit(lambda: [bulk.send("INCR", "n") for _ in range(10_000)])
             wait_for(lambda: figures(leader)["client_paused"], 30, "the pause of the pipeline")
             other.send("INCR", "n")
-            wait_for(lambda: figures(leader)["client_requests_in_flight"] == 2049, 30, "the other request")
+            wait_for(lambda: figures(leader)["client_requests_in_flight"] == 129, 30, "the other request")
         finally:
             os.kill(pid, signal.SIGCONT)
-        assert other.reply() <= 2049
+        assert other.reply() <= 129
         sending.result()
         assert [bulk.reply() for _ in range(10_000)][-1] == 10_001
 

@@ -67,7 +67,7 @@ from dynomite_mp.workers.io.path.placing cimport (
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
-from dynomite_mp.workers.io.path.source_conn cimport PIPELINE_MOST, SourceConn
+from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
@@ -311,7 +311,9 @@ cdef class RequestPath(DataPath):
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
             source.set_pause(PAUSE_BUDGET)
-        elif queue_len(&source.queue) >= PIPELINE_MOST and not source.frames_replies:
+        elif queue_len(&source.queue) >= source.window and not source.frames_replies:
+            # A round trip to another datacenter must not count as a late reply.
+            source.timely_ns = self.owners.peer_silence_ns // (1 if self.owners.table.has_remote else 4)
             source.set_pause(PAUSE_BUDGET)
         return TAKEN
 

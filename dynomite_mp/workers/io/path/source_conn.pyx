@@ -4,8 +4,9 @@ This is the base class of client_conn and peer_in_conn. It has the reply queue, 
 it holds and closes the connection. The subclasses do the parsing.
 
 Invariants:
-- the connection is not read while pause_bits is set: it is over its soft budget of bytes or of requests, or held, or
-  the process is short of memory;
+- the connection is not read while pause_bits is set: it is over its soft budget or its window, or held, or the process
+  is short of memory;
+- other clients' requests wait behind a client's unanswered ones. So its window holds only as many as get a timely reply;
 - a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow), unless
   it can travel in the same stream of the replication log (log_path.order);
 - unsent replies never pause reading; past the hard limit the connection is closed.
@@ -35,6 +36,7 @@ log = logging.getLogger("dynomite_mp.io")
 cdef class SourceConn(Conn):
     def __cinit__(self, *args):
         queue_init(&self.queue)
+        self.window = WINDOW_LEAST
 
     def __dealloc__(self):
         queue_free(&self.queue)
@@ -46,7 +48,8 @@ cdef class SourceConn(Conn):
 
     cdef int deliver(self, Request* request, const char* p, size_t n) except -1:
         """Send the reply to a request, or park it in the request if earlier ones are unanswered."""
-        self.in_flight_bytes -= request.size
+        cdef size_t size = request.size
+        cdef uint64_t started_ns = request.started_ns
         if queue_head(&self.queue) == request:
             self.queue.head += 1
             request.state = REQUEST_ANSWERED
@@ -65,9 +68,7 @@ cdef class SourceConn(Conn):
             request.reply_len = n
             request.state = REQUEST_DONE
             self.parked_bytes += n
-        if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2 and (
-                self.frames_replies or queue_len(&self.queue) <= PIPELINE_MOST // 2):
-            self.clear_pause(PAUSE_BUDGET)
+        self.settle(size, started_ns)
         self.path.slab.add_one(self.path.cells.responses, self.path.cells.response_bytes, n)
         if buf_len(&self.outbuf) + self.parked_bytes > self.path.client_hard_bytes:
             self.check_limits()
@@ -203,6 +204,24 @@ cdef class SourceConn(Conn):
             self.resume()
             if buf_len(&self.inbuf) or self.has_whole:
                 self.poll.mark_ready(self)
+
+    cdef int settle(self, size_t size, uint64_t started_ns) except -1:
+        """Take an answered request out of the soft budget and the window.
+
+        As in TCP's slow start, the window doubles with each round of timely replies. A late round halves it.
+        """
+        self.in_flight_bytes -= size
+        if self.timely_ns:
+            if queue_len(&self.queue) == 0 and buf_len(&self.inbuf) == 0:   # the next pipeline may cost much more
+                self.window, self.timely_ns = WINDOW_LEAST, 0
+            elif self.path.now_ns < started_ns + self.timely_ns:
+                self.window += self.window < WINDOW_MOST
+            elif self.queue.head & 1:
+                self.window -= self.window > WINDOW_LEAST
+        if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2 and (
+                self.frames_replies or queue_len(&self.queue) <= self.window // 2):
+            self.clear_pause(PAUSE_BUDGET)
+        return 0
 
     cdef int check_limits(self) except -1:
         cdef size_t held = buf_len(&self.outbuf) + self.parked_bytes

@@ -252,6 +252,29 @@ async def test_soft_budget_pauses_reading_until_half_is_answered(tmp_path: Path)
         assert [await client.reply() for _ in range(200)] == list(range(200))
 
 
+@pytest.mark.parametrize(("silence_ms", "window"), [(1_000_000, 256), (4, 128)], ids=["timely", "late"])
+async def test_the_window_of_a_pipeline_grows_only_with_timely_replies(
+    tmp_path: Path, silence_ms: int, window: int
+) -> None:
+    async def forwarded(count: int) -> None:
+        """Answer so many requests of the pipeline, and check that another client's request comes next."""
+        await stage.until(lambda: stage.store.waiting.qsize() >= count)
+        other.send("GET", "other")
+        assert [(await stage.store.request())[1][1] for _ in range(count + 1)] == [b"k"] * count + [b"other"]
+        await asyncio.sleep(0.005)
+        for _ in range(count + 1):
+            stage.store.reply(b":1\r\n")
+        assert await other.reply() == 1
+        assert [await bulk.reply() for _ in range(count)] == [1] * count
+
+    async with Stage.open(tmp_path, peer_silence_ms=silence_ms, timeout_ms=60_000) as stage:
+        bulk, other = await stage.client(), await stage.client()
+        for _ in range(2):  # the second pipeline starts with the first window again
+            bulk.writer.write(hiredis.pack_command(("INCR", "k")) * (128 + window + 1))
+            for count in (128, window, 1):
+                await forwarded(count)
+
+
 async def test_hard_limit_closes_a_client_that_never_reads(tmp_path: Path) -> None:
     async with Stage.open(tmp_path, client_hard_bytes=100_000) as stage:
         client, other = await stage.client(), await stage.client()
