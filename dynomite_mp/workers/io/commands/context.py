@@ -35,6 +35,7 @@ LOGGED_POLL_S: Final = 0.001
 TRIED_KEYS: Final = 10_000
 LEADER_LOST: Final = error_line("outcome_unknown")
 NO_DATASTORE: Final = (error_line("datastore_refused"), b"-LOADING ", b"-BUSY ")
+PROBE: Final = request(b"TIME")  # the node would answer PING itself
 
 T = TypeVar("T")
 
@@ -131,23 +132,29 @@ class CommandContext:
         return self.send(session, request(*words), session.database)
 
     async def ask_datastore(self, session: Session | None, *words: bytes | str | int) -> bytes:
-        """Send one command like `send_to_datastore`."""
-        return (await self.send_to_datastore(session, [request(*words)]))[0]
-
-    async def send_to_datastore(self, session: Session | None, requests: Sequence[bytes]) -> list[bytes]:
-        """Send requests without keys to this node's datastore, or to a leader's if this one is down or silent.
+        """Send a command without keys to this node's datastore, or to a leader's if this one is down or silent.
 
         A node without its datastore still serves keys, so it keeps its clients, and they need these commands too.
-        The requests must do no harm if both datastores execute them.
+        The command must do no harm if it is executed twice.
         """
-        own = asyncio.gather(*(self.send(session, asked) for asked in requests))
-        if not self.conversations.is_logged:
+        own = self.send(session, asked := request(*words))
+        if await self._is_answered(own):
             return await own
+        reply = await self.read_at_leader(session, [anchor(0)], asked)
+        return await own if fate(reply) & Fate.OPEN else reply
+
+    async def change_datastore(self, asked: bytes) -> bytes:
+        """Choose the datastore like `ask_datastore`, but before the request is sent, so that only one executes it."""
+        if await self._is_answered(self.send(None, PROBE)):
+            return await self.send(None, asked)
+        return await self.send_transaction(None, [anchor(0)], transactions.READ, [asked])
+
+    async def _is_answered(self, own: asyncio.Future[bytes]) -> bool:
+        """Return whether the reply of this node's datastore counts. Without the log, no leader could answer."""
+        if not self.conversations.is_logged:
+            return True
         await asyncio.wait([own], timeout=self.config.peer_silence_ms / 1000)
-        if own.done() and not any(reply.startswith(NO_DATASTORE) for reply in own.result()):
-            return own.result()
-        replies = [await self.read_at_leader(session, [anchor(0)], asked) for asked in requests]
-        return await own if any(fate(reply) & Fate.OPEN for reply in replies) else replies
+        return own.done() and not own.result().startswith(NO_DATASTORE)
 
     async def send_transaction(
         self,

@@ -1,4 +1,4 @@
-"""Function libraries. The local datastore executes a client's change, and all other datastores get the result.
+"""Function libraries. One datastore executes a client's change, and all other datastores get the result.
 
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
 that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
@@ -15,7 +15,7 @@ from dynomite_mp.node.paths import LIBRARIES_FILE
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis.function_scripts import Function, functions_in, libraries_in, script_of
 from dynomite_mp.protocol.redis.refusals import fate
-from dynomite_mp.protocol.redis.replies import is_error
+from dynomite_mp.protocol.redis.replies import is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
@@ -23,7 +23,7 @@ from dynomite_mp.workers.io.commands.sessions import Session
 
 log = logging.getLogger("dynomite_mp.io")
 
-LIST: Final = request(b"FUNCTION", b"LIST", b"WITHCODE")
+LISTING: Final = b"FUNCTION", b"LIST", b"WITHCODE"
 
 
 class Functions:
@@ -106,21 +106,37 @@ class Functions:
             self._context.spawn(self._libraries.tell(libraries_in(listed), is_found=True))
 
     async def _listed(self) -> bytes:
-        return (await self._context.send_to_datastore(None, [LIST]))[0]
+        return await self._context.ask_datastore(None, *LISTING)
 
     def _change(self, session: Session, words: list[bytes]) -> Verdict:
         return Instead(request(*words)) if self._context.is_alone else Later(self._everywhere(session, words))
 
     async def _everywhere(self, session: Session, words: list[bytes]) -> bytes:
         async with self._turn:
-            replies = await self._context.send_to_datastore(None, [LIST, request(*words), LIST])
-            if refusal := next(filter(is_error, (replies[1], *replies)), None):
-                return refusal
-            await self._context.broadcasts.ask(OWN_NODE, "other_functions")
-            before, after = libraries_in(replies[0]), libraries_in(replies[2])
-            gone = dict.fromkeys(before.keys() - after.keys(), b"")
-            await self._libraries.tell(gone | dict(after.items() - before.items()), session)
-            return replies[1]
+            reply, changes = await (self._restore if words[1].lower() == b"restore" else self._execute)(words)
+            if not is_error(reply):
+                await self._context.broadcasts.ask(OWN_NODE, "other_functions")
+                await self._libraries.tell(changes, session)
+            return reply
+
+    async def _execute(self, words: list[bytes]) -> tuple[bytes, dict[bytes, bytes]]:
+        """Return the reply to LOAD, DELETE or FLUSH, and the new code of each library that the command names."""
+        verb, names = words[1].lower(), words[2:]
+        if verb == b"flush":
+            if is_error(listed := await self._listed()):
+                return listed, {}
+            names = [*libraries_in(listed), *self._libraries.values]
+        reply = await self._context.change_datastore(request(*words))
+        is_loaded = verb == b"load" and not is_error(reply)
+        return reply, {text_of(reply): words[-1]} if is_loaded else dict.fromkeys(names, b"")
+
+    async def _restore(self, words: list[bytes]) -> tuple[bytes, dict[bytes, bytes]]:
+        """Only two listings of one datastore show what a payload has changed, so this needs the node's own."""
+        replies = await asyncio.gather(*(self._context.send(None, request(*one)) for one in (LISTING, words, LISTING)))
+        if refusal := next(filter(is_error, (replies[1], *replies)), None):
+            return refusal, {}
+        before, after = libraries_in(replies[0]), libraries_in(replies[2])
+        return replies[1], dict.fromkeys(before.keys() - after.keys(), b"") | dict(after.items() - before.items())
 
     def _load(self, name: bytes, code: bytes) -> None:
         def loaded(answer: asyncio.Future[bytes]) -> None:
