@@ -552,17 +552,21 @@ class Replica:
             others = filter(self._env.peers.is_current, self.role.in_sync[1:])
             self.copy.datastore.yield_when_full(any(_is_fit(statuses[one], Handicap.NONE) for one in others))
 
-    def _set_can_lead(self) -> None:
-        now_ms, limits = self._env.now_ms, self._env.limits
+    @property
+    def _is_stalled(self) -> bool:
+        """Whether its datastore has been silent for longer than a job explains."""
         since_ms = max(self._job_ms, self._env.busy_until_ms)
-        patience_ms = max(BUSY_SHARE * limits.timeout_ms, self.source.patience_ms)
-        is_stalled = self._job is not None and now_ms > since_ms + patience_ms
+        patience_ms = max(BUSY_SHARE * self._env.limits.timeout_ms, self.source.patience_ms)
+        return self._job is not None and self._env.now_ms > since_ms + patience_ms
+
+    def _set_can_lead(self) -> None:
+        now_ms, is_stalled = self._env.now_ms, self._is_stalled
         can_lead = self._is_open and not (self.is_leaving or self.is_resting or is_stalled or self._has_foreign_log)
         can_lead = can_lead and not (self._clock_error_us or self._awaits_former_datastore)
         can_lead = can_lead and (self.copy.remains is not Remains.PART or self._is_chosen)
         if can_lead != self._can_lead:
             self._can_lead, self._can_lead_ms, self._env.has_update = can_lead, now_ms, True
-        if is_stalled and self.role is None and len(self.shard.members) == 1:  # reads fail over too
+        if is_stalled and not isinstance(self.role, Leader):  # without writes, it would stay in sync for good
             self._set_readable(False)
 
     def _note_if_irreplaceable(self) -> None:
@@ -645,7 +649,7 @@ class Replica:
             self._set_role(Follower(self._env, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
-        is_trusted = not (self._clock_error_us or self.copy.may_lack_keys)
+        is_trusted = not (self._clock_error_us or self.copy.may_lack_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)

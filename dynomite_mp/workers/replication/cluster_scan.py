@@ -309,9 +309,11 @@ class ClusterScan:
 
         Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale or has another identity.
         """
+        if not is_chosen and self._is_lacking():  # the datastore may hang
+            return None
         own_mark = zlib.crc32(await self._pages.ask(self._dialect.identity())) % (1 << MARK_BITS)
         is_same = not inner or mark == own_mark
-        if not is_chosen and (self._is_lacking() or not is_same):
+        if not (is_chosen or is_same):
             return None
         try:
             await self._check_database(database)

@@ -12,6 +12,7 @@ from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
 from tests.kit.nodes import Node, Nodes, wait_for
 
 ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)"
 
 
 @pytest.fixture
@@ -56,7 +57,6 @@ def test_a_node_with_a_hung_datastore_answers_commands_without_keys(cluster: Clu
     """Clients send them when they connect. The first one goes out before the node has noticed the fault."""
     cluster.wait_leading()
     node = next(one for one in cluster.nodes[:2] if one is not cluster.leader_of(b"k"))
-    library = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)"
     os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
     try:
         with node.connect(30) as client:
@@ -64,7 +64,7 @@ def test_a_node_with_a_hung_datastore_answers_commands_without_keys(cluster: Clu
             assert int(client.call("TIME")[0]) > 0
             assert client.call("CONFIG", "GET", "port")[0] == b"port"
             assert client.call("EVALSHA", client.call("SCRIPT", "LOAD", "return 7"), 1, "k") == 7
-            assert client.call("FUNCTION", "LOAD", library) == b"lib"
+            assert client.call("FUNCTION", "LOAD", LIBRARY) == b"lib"
             assert client.call("FCALL", "f", 1, "k") == 1
             assert client.call("SLOWLOG", "LEN") >= 0
             assert client.call("HELLO", 3)[b"proto"] == 3
@@ -74,6 +74,36 @@ def test_a_node_with_a_hung_datastore_answers_commands_without_keys(cluster: Clu
     wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
     with node.store() as store:
         wait_for(lambda: store.call("FUNCTION", "LIST"), 30, "the library at the datastore that hung")
+
+
+def test_keys_are_listed_at_another_replica_although_the_hung_one_misses_no_write(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    node = next(one for one in cluster.nodes[:2] if one is not cluster.leader_of(b"k"))
+    wait_for(lambda: node.call("SET", "k", 1) == b"OK", 30, "a write")
+    cluster.wait_equal()
+    os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        wait_for(lambda: figures(node)["catching_up"], 30, "the replica to stop serving reads")
+        with node.connect(30) as client:
+            assert [client.call(*words) for words in (("DBSIZE",), ("KEYS", "*"), ("RANDOMKEY",))] == [1, [b"k"], b"k"]
+            assert client.call("SCAN", 0, "COUNT", 1000)[1] == [b"k"]
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    wait_for(lambda: not figures(node)["catching_up"], 30, "the replica to serve reads again")
+
+
+def test_a_library_that_is_loaded_at_a_leader_with_a_slow_datastore_reaches_all_replicas() -> None:
+    def has_library(node: Node) -> bool:
+        with node.store() as store:
+            return bool(store.call("FUNCTION", "LIST"))
+
+    with running_cluster(LAYOUTS["1x3"], timeout=30_000) as cluster:
+        cluster.wait_leading()
+        leader = cluster.leader_of(b"k")
+        with leader.connect(30) as client, leader.store() as store:
+            assert store.call("CLIENT", "PAUSE", 1000) == b"OK"  # twice `peer_silence_ms`
+            assert client.call("FUNCTION", "LOAD", LIBRARY) == b"lib"
+        wait_for(lambda: all(map(has_library, cluster.nodes)), 30, "the library at every datastore")
 
 
 @pytest.mark.parametrize("at", [0, 2], ids=["in memory", "on disk"])
