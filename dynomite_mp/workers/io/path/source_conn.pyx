@@ -6,7 +6,7 @@ it holds and closes the connection. The subclasses do the parsing.
 Invariants:
 - the connection is not read while pause_bits is set: it is over its soft budget or its window, or held, or the process
   is short of memory;
-- other clients' requests wait behind a client's unanswered ones. So its window holds only as many as get a timely reply;
+- other clients' requests wait behind a client's unanswered ones. So its window grows only while replies are timely;
 - a request that is pipelined behind a command for a leader waits if it has the same keys (may_follow), unless
   it can travel in the same stream of the replication log (log_path.order);
 - unsent replies never pause reading; past the hard limit the connection is closed.

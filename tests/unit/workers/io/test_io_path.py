@@ -252,7 +252,7 @@ async def test_soft_budget_pauses_reading_until_half_is_answered(tmp_path: Path)
         assert [await client.reply() for _ in range(200)] == list(range(200))
 
 
-@pytest.mark.parametrize(("silence_ms", "window"), [(1_000_000, 256), (4, 128)], ids=["timely", "late"])
+@pytest.mark.parametrize(("silence_ms", "window"), [(1_000_000, 256), (1, 128)], ids=["timely", "late"])
 async def test_the_window_of_a_pipeline_grows_only_with_timely_replies(
     tmp_path: Path, silence_ms: int, window: int
 ) -> None:
@@ -261,7 +261,6 @@ async def test_the_window_of_a_pipeline_grows_only_with_timely_replies(
         await stage.until(lambda: stage.store.waiting.qsize() >= count)
         other.send("GET", "other")
         assert [(await stage.store.request())[1][1] for _ in range(count + 1)] == [b"k"] * count + [b"other"]
-        await asyncio.sleep(0.005)
         for _ in range(count + 1):
             stage.store.reply(b":1\r\n")
         assert await other.reply() == 1
