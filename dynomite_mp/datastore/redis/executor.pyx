@@ -26,7 +26,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
 from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK, with_journal
-from dynomite_mp.datastore.redis.unknown_effects import with_values
+from dynomite_mp.datastore.redis.unknown_effects import with_values, written_by
 from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
@@ -395,12 +395,12 @@ cdef int take_out_refused(list plans, Py_ssize_t at, dict refusals) except -1:
 
 
 cdef list without_keys(list writes, set keys):
-    """A write of one of these keys is left out, and followers get the values of its other keys."""
+    """A write of one of these keys is left out, and followers get the values of the others that it writes."""
     cdef list kept = []
     for write in writes:
         if keys.isdisjoint(write[2]):
             kept.append(write)
-        elif own := tuple([key for key in write[2] if key not in keys]):
+        elif own := tuple([key for key in written_by(write) if key not in keys]):
             kept.append((RELOAD, write[1], own, b"", b"", 0))
     return kept
 

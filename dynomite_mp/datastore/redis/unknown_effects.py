@@ -7,18 +7,24 @@ A follower that had to reload a key could be elected first, and would then have 
 
 The values are read right after the transaction. Nothing can write in between, because only this connection writes the
 shard's keys. So they are the values at the end of the entry, and go into the last operation that writes each key.
+A key that a command only reads gets no value, because the merge rules would take that for an overwrite.
 
-The checks of an entry do not follow a key through a SWAPDB. So an entry with one has the values of all keys that it
-writes in the swapped databases, under each name that they can have there, and behind the last SWAPDB.
+The checks of an entry do not follow a key through a SWAPDB. So an entry with one has the values of all keys that its
+writes name in the swapped databases, under each name that they can have there, and behind the last SWAPDB.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 
 from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis import key_conflicts  # not by name: the compiled executor imports this module
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
 from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, RELOAD, REPLAY, Write
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
+
+
+def written_by(write: Write) -> list[bytes]:
+    return [key for part in key_conflicts.by_key(write) for key in part[2]]
 
 
 def with_values(
@@ -38,7 +44,10 @@ def with_values(
             if write[0] == CANCELLED or (write[0] != RELOAD and not moved and last.keys().isdisjoint(write[2])):
                 kept[at].append(write)
                 continue
-            last |= dict.fromkeys((*write[2], *moved), max(at, swaps[-1][0]) if moved else at)
+            if moved:
+                last |= dict.fromkeys((*write[2], *moved), max(at, swaps[-1][0]))
+            else:
+                last |= dict.fromkeys(written_by(write), at)
             if are_merged[at] and write[0] not in (RELOAD, EXPECT):
                 kept[at].append(write)
     for write in (yield from values(list(last), False, now_ms)):

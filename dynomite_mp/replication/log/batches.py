@@ -384,7 +384,8 @@ class Batches:
 
     def _log_results(self, batch: Batch) -> Job[None]:
         """Replace the commands that may have made a transaction slow by the values that they have computed. Otherwise
-        each would hang the datastores of all followers and datacenters too."""
+        each would hang the datastores of all followers and datacenters too. A key that was only read gets no value,
+        because the merge rules would take that for an overwrite."""
         datastore, later = self._copy.datastore, set[bytes]()
         for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
             keys = [key for write in work.writes for key in write[2]]
@@ -392,7 +393,8 @@ class Batches:
             if command and self._env.host.commands.may_hang(command):
                 parts = datastore.by_key(work.writes[0])
                 if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[0] == RELOAD for part in parts):
-                    work.writes = yield from datastore.values(keys, False, self._env.wall_ms())
+                    written = [key for part in parts for key in part[2]]
+                    work.writes = yield from datastore.values(written, False, self._env.wall_ms())
             later.update(keys if all(write[2] for write in work.writes) else [ALL_KEYS])
 
     def _run(self, batch: Batch) -> Job[None]:

@@ -9,8 +9,8 @@ import pytest
 from dynomite_mp.protocol.log.entries import pack
 from dynomite_mp.protocol.log.messages import MERGE
 from dynomite_mp.replication.log.stream import Stream
-from tests.kit.operations import Error
-from tests.sim.log.runs import ask, differences, partition, settle, started
+from tests.kit.operations import Error, Transaction
+from tests.sim.log.runs import ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, stored
 
 CASES = {
@@ -77,6 +77,32 @@ def test_both_sides_end_with_the_merged_value(name, place, isolated):
     assert stored(minority, "k") == merged
 
 
+UNION = (b"SUNIONSTORE", b"k", b"brief", b"source")
+EXPIRING = (b"SCARD", b"source"), (b"SADD", b"brief", b"x"), (b"PEXPIRE", b"brief", b"50"), UNION
+LOGGED_AS_VALUES = {"slow": (UNION, 2_700_000), "a deadline passes": (Transaction(EXPIRING), 200_000)}
+
+
+@pytest.mark.parametrize("is_isolated", [True, False], ids=["minority", "majority"])
+@pytest.mark.parametrize("name", LOGGED_AS_VALUES)
+def test_a_command_that_is_logged_as_values_does_not_undo_writes_of_its_source(name, is_isolated):
+    asked, busy_us = LOGGED_AS_VALUES[name]
+    world, replies = started(), []
+    _, minority, majority = leader_first(world)
+    run(majority, "SADD source old")
+    heal = partition(world, [minority.member])
+    world.run(2)
+    run(majority if is_isolated else minority, "SADD source new")
+    for machine in (one for one in world.machines.values() if (one is minority) == is_isolated):
+        machine.pause_store(True)
+        world.at(busy_us, machine.pause_store, False)
+    send(minority if is_isolated else majority, asked, "DC_ONE", lambda _, reply: replies.append(reply))
+    assert world.run(5, lambda: replies)
+    heal()
+    settle(world)
+    assert differences(world) == []
+    assert (stored(minority, "source"), stored(minority, "k") - {b"x"}) == ({b"old", b"new"}, {b"old"})
+
+
 @pytest.mark.parametrize("racks", [2, 3])
 def test_racks_that_were_all_isolated_are_all_merged(racks):
     world = started(racks=racks)
@@ -93,11 +119,11 @@ def test_racks_that_were_all_isolated_are_all_merged(racks):
 
 
 def test_a_long_partition_is_merged_in_parts_of_bounded_size(monkeypatch):
-    flying, send = [], Stream.send
+    flying, original = [], Stream.send
 
     def noting(stream, fresh):
         flying.append(sum(len(pack(one.payload)) for one in stream.sent.values() if one.kind == MERGE))
-        send(stream, fresh)
+        original(stream, fresh)
 
     monkeypatch.setattr(Stream, "send", noting)
     world = started()
