@@ -76,6 +76,7 @@ class LocalCopy:
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
         self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
+        self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = self._load_ballot()
         self._is_claimed = self._has_read_record = False
@@ -328,7 +329,7 @@ class LocalCopy:
         return unsealed(self._disk.load("datastore")) not in (None, (self.datastore.address,))
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
-        has_keys = yield from self.has_keys()
+        has_keys = yield from self.has_any_keys()
         if has_keys and not (may_be_own and (self.log.last or self.ballot.floor > START)):
             self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
         elif has_keys or self.log.last:
@@ -337,6 +338,11 @@ class LocalCopy:
             self.mark_lost(remains if has_keys else Remains.NOTHING)
         else:
             self.contents, self.dirty, self.origins, self._ahead = Contents.EXACT, {}, {}, START
+
+    def has_any_keys(self) -> Job[bool]:
+        """After `servers` has changed, other nodes' shards count too. A sync would leave stale keys at those nodes."""
+        found = (yield from self.datastore.positions()) if self.other_shards and self._has_other_address else ()
+        return any(name in self.other_shards for name in found) or (yield from self.has_keys())
 
     def has_keys(self) -> Job[bool]:
         cursor = 0

@@ -70,6 +70,8 @@ class LogNode:
         self._env = env = Environment(me, self.peers, host, limits, remote)
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
+        for replica in self.replicas.values():
+            replica.copy.other_shards = {shard.name for shard in shards} - self.replicas.keys()
         self.outboxes = Outboxes()
         others = [Coordinator(env, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
         self.coordinators = [

@@ -315,7 +315,7 @@ class Replica:
                 yield from self.copy.save()
             if self._has_foreign_log and self.copy.has_position and not (yield from self.copy.has_keys()):
                 self.copy.mark_lost(Remains.NOTHING)  # it has nothing to give up, so it joins the other log
-        elif not (yield from self.copy.has_keys()):
+        elif not (yield from self.copy.has_any_keys()):
             self._is_open = False
             self._set_role(None)
 

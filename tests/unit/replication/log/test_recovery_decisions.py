@@ -6,6 +6,7 @@ from dynomite_mp.protocol.log.messages import Role
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
+from tests.sim.log.world import Machine
 from tests.unit.replication.log.test_recovery import (
     KEYS,
     QUORUM,
@@ -378,3 +379,32 @@ def test_a_replica_whose_datastore_has_not_started_votes_by_its_log(world):
     world.run(3)
     assert ask(behind, "INCR", "n", **QUORUM) == 2
     leader.start()
+
+
+def test_a_replica_writes_nothing_to_the_datastore_of_another_shard(monkeypatch):
+    original = Machine.datastore
+
+    def with_address(machine, shard):
+        datastore = original(machine, shard)
+        datastore.address = str(id(machine.store))
+        return datastore
+
+    def exchange_datastores():
+        one.kill(), other.kill()
+        one.store, other.store = other.store, one.store
+        one.start(), other.start()
+
+    monkeypatch.setattr(Machine, "datastore", with_address)
+    world = started(nodes_per_rack=2)
+    one, other, *_, client = world.machines.values()
+    assert one.node.replicas.keys().isdisjoint(other.node.replicas)
+    write(client, 20)
+    settle(world)
+    exchange_datastores()
+    before = [set(machine.store.keys.values) for machine in (one, other)]
+    world.run(5)
+    assert [set(machine.store.keys.values) for machine in (one, other)] == before
+    assert ask(client, "INCR", "n", **QUORUM) == 1
+    exchange_datastores()
+    settle(world)
+    assert differences(world) == []
