@@ -41,7 +41,8 @@ cdef struct Request:              # three cache lines, ordered by when they are 
     # Used to answer the request.
     uint64_t started_ns             # the turn in which it was read
     uint64_t origin_id              # id of the asking peer's frame, or at another io worker
-    size_t size                     # bytes of the request: its part of the client's soft budget
+    uint32_t size                   # bytes of the request, up to 4 GiB: its part of the client's soft budget
+    uint32_t weight                 # its part of the client's window
     size_t reply_len
     uint32_t token
     uint16_t command                # id in the command table

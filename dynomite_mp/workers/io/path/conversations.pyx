@@ -13,7 +13,7 @@ Invariants:
 - turns do not linger while a task may be waiting for the event loop.
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
@@ -129,9 +129,9 @@ cdef class Conversations:
             raise MemoryError
         owed.request.client = <void*>client
         owed.request.refs = 2
-        owed.request.size = size
+        owed.request.size = min(size, <size_t>UINT32_MAX)
         owed.request.command, owed.request.started_ns = client.last_command, self.path.now_ns
-        client.in_flight_bytes += size
+        client.in_flight_bytes += owed.request.size
         if verdict.may_overlap:
             owed.request.conflict = CONFLICT_LEAD   # it is no read, for which a later write would have to wait
             if is_deferred:

@@ -38,7 +38,7 @@ import logging
 
 cimport cython
 from cpython.ref cimport Py_INCREF
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from dynomite_mp.ipc.counters cimport SlabWriter
@@ -67,14 +67,14 @@ from dynomite_mp.workers.io.path.placing cimport (
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
 from dynomite_mp.workers.io.path.shard_link cimport ShardLink
 from dynomite_mp.workers.io.path.shards cimport Shards
-from dynomite_mp.workers.io.path.source_conn cimport SourceConn
+from dynomite_mp.workers.io.path.source_conn cimport ARGUMENTS_PER_WEIGHT, SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport HOLD, PAUSE_BUDGET, REFUSED, TAKEN, DataPath
 from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
-from dynomite_mp.workers.links.request cimport Request, Slot, queue_len, queue_push, request_new, request_release
+from dynomite_mp.workers.links.request cimport Request, Slot, queue_push, request_new, request_release
 
 from dynomite_mp.membership.token import hash_kind
 
@@ -295,12 +295,15 @@ cdef class RequestPath(DataPath):
         request = self.admit(source, row, scan.pos)
         if request == NULL:
             return self.answers.refuse(source, E_NO_MEMORY)
+        request.weight = 1 + scan.argc // ARGUMENTS_PER_WEIGHT
+        source.in_flight_weight += request.weight
         if code == SPLIT:
             taken = self.split(request, p, scan, row, flags)
         else:
             taken = self.send_on(request, row, &place, p, scan.pos)
         if taken == HOLD:
-            source.in_flight_bytes -= scan.pos      # as if it had never been read
+            source.in_flight_bytes -= request.size  # as if it had never been read
+            source.in_flight_weight -= request.weight
             source.queue.tail -= 1
             request_release(request)
             return self.answers.hold(source, order_bucket(place.token),
@@ -311,7 +314,7 @@ cdef class RequestPath(DataPath):
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)
             source.set_pause(PAUSE_BUDGET)
-        elif queue_len(&source.queue) >= source.window and not source.frames_replies:
+        elif source.in_flight_weight >= source.window and not source.frames_replies:
             # A round trip to another datacenter must not count as a late reply.
             source.timely_ns = self.owners.peer_silence_ns // (1 if self.owners.table.has_remote else 4)
             source.set_pause(PAUSE_BUDGET)
@@ -326,11 +329,11 @@ cdef class RequestPath(DataPath):
         request.client = <void*>source
         request.origin_id = source.frame_id
         request.started_ns = self.now_ns
-        request.size = size
+        request.size = min(size, <size_t>UINT32_MAX)
         request.command = row.id
         request.klass = row.klass
         request.refs = 1
-        source.in_flight_bytes += size
+        source.in_flight_bytes += request.size
         return request
 
     @cython.final

@@ -9,13 +9,15 @@ from dynomite_mp.workers.links.request cimport Request, RequestQueue
 cdef enum:
     WINDOW_LEAST = 128
     WINDOW_MOST = 4096
+    ARGUMENTS_PER_WEIGHT = 8        # a request weighs 1, and 1 more for so many arguments
 
 
 cdef class SourceConn(Conn):
     cdef DataPath path
     cdef RequestQueue queue
     cdef size_t in_flight_bytes
-    cdef size_t window              # the most unanswered requests of a client
+    cdef size_t in_flight_weight
+    cdef size_t window              # the limit for that weight, if the source is a client
     cdef uint64_t timely_ns         # a reply within this time opens the window; 0: the window has not filled up
     cdef size_t parked_bytes        # replies that wait for an earlier one
     cdef uint32_t pause_bits
@@ -52,7 +54,7 @@ cdef class SourceConn(Conn):
     cdef bint has_direct_read(self) noexcept
     cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept
-    cdef int settle(self, size_t size, uint64_t started_ns) except -1
+    cdef int settle(self, size_t size, size_t weight, uint64_t started_ns) except -1
     cdef int flush_done(self) except -1
     cdef int finish(self) except -1
     cdef void part(self) noexcept

@@ -48,7 +48,7 @@ cdef class SourceConn(Conn):
 
     cdef int deliver(self, Request* request, const char* p, size_t n) except -1:
         """Send the reply to a request, or park it in the request if earlier ones are unanswered."""
-        cdef size_t size = request.size
+        cdef size_t size = request.size, weight = request.weight
         cdef uint64_t started_ns = request.started_ns
         if queue_head(&self.queue) == request:
             self.queue.head += 1
@@ -68,7 +68,7 @@ cdef class SourceConn(Conn):
             request.reply_len = n
             request.state = REQUEST_DONE
             self.parked_bytes += n
-        self.settle(size, started_ns)
+        self.settle(size, weight, started_ns)
         self.path.slab.add_one(self.path.cells.responses, self.path.cells.response_bytes, n)
         if buf_len(&self.outbuf) + self.parked_bytes > self.path.client_hard_bytes:
             self.check_limits()
@@ -205,21 +205,22 @@ cdef class SourceConn(Conn):
             if buf_len(&self.inbuf) or self.has_whole:
                 self.poll.mark_ready(self)
 
-    cdef int settle(self, size_t size, uint64_t started_ns) except -1:
+    cdef int settle(self, size_t size, size_t weight, uint64_t started_ns) except -1:
         """Take an answered request out of the soft budget and the window.
 
         As in TCP's slow start, the window doubles with each round of timely replies. A late round halves it.
         """
         self.in_flight_bytes -= size
+        self.in_flight_weight -= weight
         if self.timely_ns:
             if queue_len(&self.queue) == 0 and buf_len(&self.inbuf) == 0:   # the next pipeline may cost much more
                 self.window, self.timely_ns = WINDOW_LEAST, 0
             elif self.path.now_ns < started_ns + self.timely_ns:
-                self.window += self.window < WINDOW_MOST
-            elif self.queue.head & 1:
-                self.window -= self.window > WINDOW_LEAST
+                self.window = min(self.window + weight, <size_t>WINDOW_MOST)
+            else:
+                self.window -= min((weight + (self.queue.head & 1)) // 2, self.window - WINDOW_LEAST)
         if self.pause_bits & PAUSE_BUDGET and self.in_flight_bytes <= self.path.client_soft_bytes // 2 and (
-                self.frames_replies or queue_len(&self.queue) <= self.window // 2):
+                self.frames_replies or self.in_flight_weight <= self.window // 2):
             self.clear_pause(PAUSE_BUDGET)
         return 0
 

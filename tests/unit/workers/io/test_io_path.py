@@ -274,6 +274,14 @@ async def test_the_window_of_a_pipeline_grows_only_with_timely_replies(
                 await forwarded(count)
 
 
+async def test_commands_with_many_arguments_fill_the_window_sooner(stage: Stage) -> None:
+    bulk, other = await stage.client(), await stage.client()
+    bulk.writer.write(hiredis.pack_command(("SADD", "k", *range(254))) * 10)
+    await stage.until(lambda: stage.store.waiting.qsize() >= 4)
+    other.send("GET", "other")
+    assert [(await stage.store.request())[1][1] for _ in range(5)] == [b"k"] * 4 + [b"other"]
+
+
 async def test_hard_limit_closes_a_client_that_never_reads(tmp_path: Path) -> None:
     async with Stage.open(tmp_path, client_hard_bytes=100_000) as stage:
         client, other = await stage.client(), await stage.client()
