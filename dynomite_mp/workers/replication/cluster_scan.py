@@ -45,11 +45,13 @@ log = logging.getLogger("dynomite_mp.replication")
 
 ANSWER_MS: Final = 10_000
 LACKS_MS: Final = 1000
+SILENT_S: Final = 0.5  # after so long without an answer, a node or datastore is checked or passed over
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
 NODE_BITS, MARK_BITS = 14, 8
 GENERATIONS, GENERATION_NODES = 31, 512  # their product fits NODE_BITS
-WHOLE, LACKING, AWAY = 0, 1, 2
-"""A node's state for a scan: up to date, possibly missing writes, or unreachable."""
+WHOLE, SILENT, LACKING, AWAY = 0, 0.5, 1, 2
+"""A node's state for a scan: up to date, the same with an unresponsive datastore, possibly missing writes, or
+unreachable. Earlier releases round SILENT down."""
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
 
 T = TypeVar("T")
@@ -150,8 +152,8 @@ class ClusterScan:
         """Return the nearest holders that are all up to date, or else the nearest that all answer."""
         end_s = asyncio.get_running_loop().time() + AWAY_S
         while True:
-            found: tuple[int, Sequence[Node]] = AWAY, ()
-            asked: list[tuple[Sequence[Node], list[int]]] = []
+            found: tuple[float, Sequence[Node]] = AWAY, ()
+            asked: list[tuple[Sequence[Node], list[float]]] = []
             for nodes in self._holders(scope):
                 asked.append((nodes, await asyncio.gather(*(self._lacks(node) for node in nodes))))
                 alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
@@ -166,16 +168,35 @@ class ClusterScan:
                 raise CallError("in no rack all nodes answer", "see dynomite-mp status")
             await asyncio.sleep(AGAIN_S)
 
-    async def _lacks(self, node: Node) -> int:
+    async def _lacks(self, node: Node) -> float:
         if node.is_local:
             return await self._lacks_keys()
         try:
-            return int(await self._calls.call(node.address, "lacks_keys", timeout_ms=LACKS_MS, is_hasty=True))
+            return float(await self._calls.call(node.address, "lacks_keys", timeout_ms=LACKS_MS, is_hasty=True))
         except CallError:
             return AWAY
 
-    async def _lacks_keys(self) -> int:
-        return LACKING if self._is_lacking() else WHOLE
+    async def _lacks_keys(self) -> float:
+        return LACKING if self._is_lacking() else WHOLE if await self._identity() is not None else SILENT
+
+    async def _identity(self) -> bytes | None:
+        """This question is cheap, so silence shows a fault of the datastore, and not a slow request."""
+        try:
+            async with asyncio.timeout(SILENT_S):
+                return await self._pages.ask(self._dialect.identity())
+        except (TimeoutError, DatastoreUnreachable):
+            return None
+
+    async def _while_reachable(self, node: Node, asked: Awaitable[T]) -> T:
+        """Wait for another node's answer, however slow its datastore is. Raise CallError if the node itself hangs."""
+        task = asyncio.ensure_future(asked)
+        try:
+            while not (await asyncio.wait([task], timeout=SILENT_S))[0]:
+                if await self._lacks(node) == AWAY and not task.done():
+                    raise CallError(f"{node.address} does not answer")
+            return task.result()
+        finally:
+            task.cancel()
 
     async def _ask(self, node: Node, question: Question[T]) -> T:
         if node.is_local:
@@ -185,7 +206,7 @@ class ClusterScan:
             replies = await self._calls.ask_many(node.address, asked.payloads, timeout_ms=ANSWER_MS, is_hasty=True)
             return [reply_of(self._dialect, reply) for reply, _ in replies]
 
-        return await answer(question, exchange)
+        return await self._while_reachable(node, answer(question, exchange))
 
     async def _ask_rack(self, scope: Scope, ask: Callable[[], Question[T]]) -> list[T]:
         return await asyncio.gather(*(self._ask(node, ask()) for node in await self._rack(scope)))
@@ -293,7 +314,8 @@ class ClusterScan:
             if node.is_local:
                 found = await self._own_page(*args)
             else:
-                found = await self._calls.call(node.address, "page", *args, timeout_ms=ANSWER_MS, is_hasty=True)
+                asked = self._calls.call(node.address, "page", *args, timeout_ms=ANSWER_MS, is_hasty=True)
+                found = await self._while_reachable(node, asked)
         except (CallError, DatastoreUnreachable) as problem:
             log.info("keys are read elsewhere: %s", problem)
             return None
@@ -307,11 +329,15 @@ class ClusterScan:
         """Read the local page after the cursor `inner`, which came from the datastore whose identity has checksum
         `mark`.
 
-        Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale or has another identity.
+        Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale, unresponsive or has
+        another identity.
         """
-        if not is_chosen and self._is_lacking():  # the datastore may hang
+        if not is_chosen and self._is_lacking():
             return None
-        own_mark = zlib.crc32(await self._pages.ask(self._dialect.identity())) % (1 << MARK_BITS)
+        identity = await (self._pages.ask(self._dialect.identity()) if is_chosen else self._identity())
+        if identity is None:
+            return None
+        own_mark = zlib.crc32(identity) % (1 << MARK_BITS)
         is_same = not inner or mark == own_mark
         if not (is_chosen or is_same):
             return None
