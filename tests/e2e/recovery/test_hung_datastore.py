@@ -8,7 +8,7 @@ import hiredis
 import pytest
 
 from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
-from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, figures, many, running_cluster
 from tests.kit.nodes import Node, Nodes, wait_for
 
 ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
@@ -83,20 +83,36 @@ def test_keys_are_listed_at_another_replica_although_the_hung_one_misses_no_writ
     cluster.wait_equal()
     os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
     try:
-        wait_for(lambda: figures(node)["catching_up"], 30, "the replica to stop serving reads")
-        with node.connect(30) as client:
+        with node.connect(30) as client:  # the first request comes before the node has noticed the fault
             assert [client.call(*words) for words in (("DBSIZE",), ("KEYS", "*"), ("RANDOMKEY",))] == [1, [b"k"], b"k"]
             assert client.call("SCAN", 0, "COUNT", 1000)[1] == [b"k"]
+        wait_for(lambda: figures(node)["catching_up"], 30, "the replica to stop serving reads")
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_for(lambda: not figures(node)["catching_up"], 30, "the replica to serve reads again")
 
 
-def test_a_library_that_is_loaded_at_a_leader_with_a_slow_datastore_reaches_all_replicas() -> None:
-    def has_library(node: Node) -> bool:
-        with node.store() as store:
-            return bool(store.call("FUNCTION", "LIST"))
+def has_library(node: Node) -> bool:
+    with node.store() as store:
+        return bool(store.call("FUNCTION", "LIST"))
 
+
+def test_libraries_that_a_datastore_restores_after_the_timeout_reach_all_replicas(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    node = next(one for one in cluster.nodes[:2] if one is not cluster.leader_of(b"k"))
+    with node.connect(30) as client, node.store() as store:
+        steps = ("FUNCTION", "LOAD", LIBRARY), ("FUNCTION", "DUMP"), ("FUNCTION", "FLUSH")
+        payload = many(store, [("MULTI",), *steps, ("EXEC",)])[-1][1]
+        os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
+        try:
+            assert isinstance(client.call("FUNCTION", "RESTORE", payload), hiredis.ReplyError)
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        wait_for(lambda: client.call("FUNCTION", "RESTORE", payload, "REPLACE") == b"OK", 30, "the retry")
+    wait_for(lambda: all(map(has_library, cluster.nodes[:2])), 30, "the library at another datastore")
+
+
+def test_a_library_that_is_loaded_at_a_leader_with_a_slow_datastore_reaches_all_replicas() -> None:
     with running_cluster(LAYOUTS["1x3"], timeout=30_000) as cluster:
         cluster.wait_leading()
         leader = cluster.leader_of(b"k")

@@ -18,6 +18,7 @@ from tests.kit.scenarios.load_balancer import PORT, haproxy, writers
 from tests.kit.sentinel import SENTINEL_PORT, SERVICE, ask, fields, named_master, open_sentinel_ports, passes
 
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
 
 
 @pytest.fixture(scope="module")
@@ -161,6 +162,9 @@ def test_a_sentinel_client_gets_the_replies_before_the_first_refusal(stage, bloc
                 pytest.fail(f"{commands} has got the reply {client.reply()!r}")
         with Resp(old.host, CLIENT_PORT, 60, block.take()) as plain:
             assert "cannot be reached" in str(plain.call("SCRIPT", "LOAD", "return 3"))
+            for words in (("FUNCTION", "LOAD", LIBRARY), ("CONFIG", "SET", "notify-keyspace-events", "KA")):
+                assert "nothing was executed" in str(plain.call(*words))
+            assert plain.call("FUNCTION", "LIST") == []
             plain.call("DYNO_CONFIG:CONN_CONSISTENCY", "dc_one")
             assert len(plain.call("SCRIPT", "LOAD", "return 3")) == 40
 

@@ -10,6 +10,7 @@ Values that outlast a restart in the datastore need a file, which has their time
 node that has missed a change could not be told from one that has made it.
 """
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
@@ -17,7 +18,10 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import checked_files
+from dynomite_mp.enums import Consistency
+from dynomite_mp.membership.places import place_of
 from dynomite_mp.protocol.dnode.questions import ALL_NODES
+from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.workers.io.commands.context import CommandContext
 from dynomite_mp.workers.io.commands.sessions import Session
 
@@ -64,6 +68,28 @@ class ClusterValues:
         if values:
             entries = {name: (newest, value) for name, value in values.items()}
             await self._context.broadcasts.ask(self._context.whom_to_tell(session), self._subject, entries)
+
+    async def refusal(self, session: Session) -> bytes:
+        """Return the error for a change that cannot reach a majority, or empty bytes. Ask before the change is made,
+        because it would replace the majority's values when a partition ends."""
+        return b"" if await self._has_majority(session, {}) else error_line("no_majority")
+
+    async def change(self, values: Mapping[bytes, bytes], session: Session) -> bytes:
+        """Broadcast a client's values. Return an error if too few nodes have them for its level, or empty bytes."""
+        await self.tell(values, session)
+        times = {name: self._entries[name][0] for name in values}
+        return b"" if await self._has_majority(session, times) else error_line("outcome_unknown")
+
+    async def _has_majority(self, session: Session, times: Mapping[bytes, int]) -> bool:
+        """Return whether the client's level is met: a node in most racks of this datacenter has these values."""
+        context = self._context
+        if session.write_consistency is Consistency.DC_ONE or not context.conversations.is_logged:
+            return True
+        nodes = context.near
+        asked = (context.broadcasts.ask(place_of(node), f"{self._subject}?", times) for node in nodes)
+        answers = zip(nodes, await asyncio.gather(*asked), strict=True)
+        racks = {node.rack for node, wanted in answers if wanted and not any(wanted)}
+        return 2 * len(racks) > len({node.rack for node in nodes})
 
     def tick(self) -> None:
         self._ticks += 1

@@ -33,7 +33,7 @@ class Functions:
         self._turn = asyncio.Lock()
         self._unloaded = set(self._libraries.names)  # libraries whose last change the datastore may have missed
         self._refused: set[bytes] = set()  # another library may have their functions until its own change arrives
-        self._has_looked = False
+        self._has_looked = self._is_in_doubt = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
         context.broadcasts.handlers["other_functions"] = self._outdate
@@ -45,6 +45,8 @@ class Functions:
             self._context.spawn(self.learn())
         if self.is_known:
             self._outdate()
+        if self._is_in_doubt:
+            self._context.spawn(self._reconcile())
         self._load_missed()
 
     def on_new_datastore(self) -> None:
@@ -112,12 +114,25 @@ class Functions:
         return Instead(request(*words)) if self._context.is_alone else Later(self._everywhere(session, words))
 
     async def _everywhere(self, session: Session, words: list[bytes]) -> bytes:
+        if refusal := await self._libraries.refusal(session):
+            return refusal
         async with self._turn:
             reply, changes = await (self._restore if words[1].lower() == b"restore" else self._execute)(words)
-            if not is_error(reply):
-                await self._context.broadcasts.ask(OWN_NODE, "other_functions")
-                await self._libraries.tell(changes, session)
-            return reply
+            if is_error(reply):
+                self._is_in_doubt |= bool(fate(reply) & Fate.OPEN) and not fate(reply) & Fate.UNDONE
+                return reply
+            await self._context.broadcasts.ask(OWN_NODE, "other_functions")
+            return await self._libraries.change(changes, session) or reply
+
+    async def _reconcile(self) -> None:
+        """The datastore may have executed a change whose reply never came, and that no other node knows of. A new
+        library is broadcast, and every other one is reset to the cluster's code."""
+        listed = await self._context.send(None, request(*LISTING))
+        if self._is_in_doubt and not is_error(listed):
+            self._is_in_doubt, codes = False, self._libraries.values
+            for name in sorted(self._libraries.names, key=codes.__contains__):
+                self._load(name, codes.get(name, b""))
+            await self._libraries.tell(libraries_in(listed), is_found=True)
 
     async def _execute(self, words: list[bytes]) -> tuple[bytes, dict[bytes, bytes]]:
         """Return the reply to LOAD, DELETE or FLUSH, and the new code of each library that the command names."""
@@ -132,6 +147,8 @@ class Functions:
 
     async def _restore(self, words: list[bytes]) -> tuple[bytes, dict[bytes, bytes]]:
         """Only two listings of one datastore show what a payload has changed, so this needs the node's own."""
+        if self._is_in_doubt:
+            await self._reconcile()
         replies = await asyncio.gather(*(self._context.send(None, request(*one)) for one in (LISTING, words, LISTING)))
         if refusal := next(filter(is_error, (replies[1], *replies)), None):
             return refusal, {}

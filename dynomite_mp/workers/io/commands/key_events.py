@@ -51,9 +51,9 @@ class KeyEvents:
             self._start_listening()
 
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._context.ask_datastore(session, *words)
+        reply = await self._flags.refusal(session) or await self._context.ask_datastore(session, *words)
         if not is_error(reply):
-            await self._flags.tell({FLAGS: words[3]}, session)
+            reply = await self._flags.change({FLAGS: words[3]}, session) or reply
             if self._listener is not None:
                 await self._has_begun.wait()
         return reply
