@@ -61,6 +61,7 @@ class DiskOptions:
     """Other nodes have the keys, so the store may give up the writes behind a damaged part of its journal."""
     drops_damaged_keys: bool = False
     """This start checks every record, and drops the keys of the damaged ones."""
+    cluster_names: tuple[str, ...] = ("",)
 
     @property
     def engine_directory(self) -> Path:
@@ -69,7 +70,8 @@ class DiskOptions:
     @classmethod
     def of(cls, text: str) -> "DiskOptions":
         fields = json.loads(text)
-        return cls(**fields | {"directory": Path(fields["directory"])})
+        names = tuple(fields.get("cluster_names", ("",)))
+        return cls(**fields | {"directory": Path(fields["directory"]), "cluster_names": names})
 
     def text(self) -> str:
         return json.dumps(asdict(self), default=str)

@@ -136,7 +136,7 @@ def prepare_disk(
         engine, directory, str(runtime_dir / "datastore.sock"), str(Path(bench.path).absolute()),
         process_title("datastore", config), config.datastore_cache_bytes, config.datastore_sync_ms,
         str(config.servers[0].address) if config.servers else "",
-        config.datastore_user, config.datastore_password, config.datastore_database,
+        config.datastore_user, config.datastore_password, config.datastore_database, cluster_names=config.cluster_names,
     )  # fmt: skip
     options = replace(options, tls=datastore_paths(config)) if config.datastore_tls else options
     Path(options.socket_path).unlink(missing_ok=True)

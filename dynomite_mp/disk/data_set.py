@@ -22,7 +22,7 @@ from typing import Final
 
 from dynomite_mp import checked_files, page_cache
 from dynomite_mp.datastore.engines import DiskOptions
-from dynomite_mp.disk import damaged_keys, free_space, journal, layout, stored_positions
+from dynomite_mp.disk import damaged_keys, free_space, journal, layout, ownership, stored_positions
 from dynomite_mp.disk.checked_engine import CheckedEngine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
@@ -45,9 +45,11 @@ class DataSet:
     def __init__(self, options: DiskOptions) -> None:
         self.options = options
         self.engine = CheckedEngine(options)
+        ownership.check(self.engine, options)
         shutil.rmtree(options.directory / "workbench", ignore_errors=True)  # of release 0.2; it held no data
         self._has_new_identity = False
         replay = self._start_from_engine()
+        ownership.claim(self.engine, options, self.state)
         dropped = damaged_keys.drop_rows(self.engine, self.state) if options.drops_damaged_keys else []
         (begun,) = self.engine.get([layout.BEGUN_ROW])
         self._begun = None if begun is None else int.from_bytes(begun, "little")  # earlier releases have none

@@ -32,6 +32,7 @@ FORMAT: Final = 3
 DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
 BEGUN_ROW: Final = bytes(4) + b"begun"
+CLUSTER_ROW: Final = bytes(4) + b"cluster"  # only in MySQL
 PARTS: Final = 1 << 30  # above every space
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20

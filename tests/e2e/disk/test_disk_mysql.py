@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import threading
 
 import pymysql
@@ -139,3 +140,22 @@ def test_writes_are_refused_while_the_server_is_read_only_and_none_is_lost(serve
             assert store.call("GET", "key") == b"kept"
         wait_for(lambda: store.call("DEL", "other") == 0)
         assert store.crash().call("GET", "key") == b"kept"
+
+
+def test_a_store_refuses_a_database_that_is_not_its_own_and_keeps_its_journal(server, tmp_path):
+    def refusal(store, **options):
+        child = store.using(**options).launch()
+        wait_for(lambda: not child.alive(), 60, "the refusal")
+        return store.log()
+
+    with server.store(tmp_path / "shop", "shop").using(cluster_names=("shop",)) as shop:
+        shop.call("SET", "key", "in the journal")
+        shop.end()
+        assert "is no copy of it" in refusal(shop, database="shpo")
+        with server.store(tmp_path / "staging", "staging").using(cluster_names=("staging",)) as staging:
+            staging.end()
+            assert "is no copy of it" in refusal(staging, database="shop")
+            shutil.rmtree(staging.directory), staging.directory.mkdir()
+            assert "belongs to the cluster 'shop'" in refusal(staging)
+        server.sql("DROP TABLE shpo.records"), server.sql("RENAME TABLE shop.records TO shpo.records")
+        assert shop.using(cluster_names=("renamed",)).start().call("GET", "key") == b"in the journal"
