@@ -79,6 +79,7 @@ class LocalCopy:
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = self._load_ballot()
+        self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
@@ -237,6 +238,10 @@ class LocalCopy:
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
         self.promise(is_partly_synced=self.remains is Remains.PART)
+        if self.datastore.address and self._address != (self.datastore.address,):
+            with suppress(OSError):  # a full disk is reported when an entry is appended
+                self._disk.save("datastore", sealed((self.datastore.address,)), sync=True)
+                self._address = (self.datastore.address,)
 
     def note_jump(self, highest_ms: int) -> None:
         """The ballot keeps this for good, because a datastore can keep its early expiries and lose any later record."""
@@ -274,8 +279,8 @@ class LocalCopy:
         record = record_in(stored)
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
-        is_foreign = record is not None and 0 not in (record.log_id, self.ballot.log_id)
-        if record is None or (is_foreign and record.log_id != self.ballot.log_id):
+        is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
+        if record is None or is_foreign or self.ballot.has_lost(record, self.log.terms):
             yield from self._open_without_record(may_be_own=record is None and not self._has_other_address)
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
@@ -309,10 +314,6 @@ class LocalCopy:
             self.promise(has_other_datastore=True)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()
-            address = sealed((self.datastore.address,))
-            if self.datastore.address and self._disk.load("datastore") != address:
-                with suppress(OSError):  # a full disk is reported when an entry is appended
-                    self._disk.save("datastore", address, sync=True)
 
     @property
     def _lacks_acknowledged(self) -> bool:
@@ -326,7 +327,7 @@ class LocalCopy:
     @property
     def _has_other_address(self) -> bool:
         """Whether the files are about another datastore, so that they say nothing about the keys of this one."""
-        return unsealed(self._disk.load("datastore")) not in (None, (self.datastore.address,))
+        return self._address not in (None, (self.datastore.address,))
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_any_keys()

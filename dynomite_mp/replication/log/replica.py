@@ -23,7 +23,7 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import BeforeMany, DatastoreTrouble, Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
-from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import (
     Contents,
     Decision,
@@ -427,7 +427,15 @@ class Replica:
             self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_founding())
             if request.position == START and self.copy.contents is Contents.UNKNOWN:
                 self.copy.promise(is_founder=True)
+            self._note_empty_start(request.position)
             self._env.send(sender, self.shard.name, Vote(request.epoch, self.status()))
+
+    def _note_empty_start(self, candidate: Position) -> None:
+        """The datastores may only have started with the wrong files. Another datacenter would refill them."""
+        copy, env = self.copy, self._env
+        is_empty = candidate == START and copy.contents is Contents.LOST and not copy.remains
+        if is_empty and len(self.shard.members) > 1 and not (env.remote or env.limits.is_cache):
+            copy.promise(empty_epoch=copy.ballot.epoch)
 
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
         """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
@@ -728,6 +736,7 @@ class Replica:
     def _stand(self, epoch: int) -> None:
         own = self.status()
         self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
+        self._note_empty_start(own.position)
         self._votes, self._may_stand_ms = {}, None
         self._campaign_ends_ms = self._env.now_ms + self._env.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
         for member in self.shard.members:

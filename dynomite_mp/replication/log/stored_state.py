@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.protocol.log.entries import START, Position, pack
-from dynomite_mp.protocol.log.messages import Decision, Remains
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 
 FORMAT: Final = 2
@@ -87,6 +87,13 @@ class Ballot:
     entry; 0: never."""
     has_other_datastore: bool = False
     """`servers` has changed, and the new datastore has not yet had all that the replica has acknowledged."""
+    empty_epoch: int = 0
+    """Its datastore was empty, and it voted for a candidate without a position in this epoch. 0: never."""
+
+    def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
+        """Whether the log has begun anew without the keys of this record, so that a sync would delete the last copy."""
+        was_elected = any(term == self.empty_epoch for term, _ in terms)
+        return was_elected and 0 < record.term < self.empty_epoch and record.contents < Contents.LOST
 
     @property
     def merged_base(self) -> int:

@@ -191,6 +191,7 @@ def test_replicas_that_all_start_with_other_datastores_wait_for_their_keys(nodes
 
     with kit.server() as one, kit.server() as other, kit.server() as empty, kit.server() as unrelated:
         first.conf["servers"], second.conf["servers"] = servers_of(one), servers_of(other)
+        ask(one, "SET", "k", "old"), ask(other, "SET", "k", "old")  # so no replica opens a datastore with a position
         Cluster(made).start()
         wait_for(lambda: first.call("SET", "k", "v") == b"OK", 30, "a write")
         ask(unrelated, "SET", "theirs", 1)
@@ -205,3 +206,28 @@ def test_replicas_that_all_start_with_other_datastores_wait_for_their_keys(nodes
         restart_all(empty, unrelated)  # now on purpose
         assert recover("--elect", second.host).returncode == 0
         wait_for(lambda: first.call("SET", "new", 1) == b"OK", 60, "a write to the empty shard")
+
+
+def test_datastores_that_return_after_an_empty_start_keep_their_keys(nodes):
+    first, second = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, write_consistency="DC_QUORUM")
+
+    def bring_back(node, store, dumps):
+        node.stop()
+        ask(store, "FLUSHALL")
+        for key, dump in dumps.items():
+            ask(store, "RESTORE", key, 0, dump)
+        node.start(wait=False)
+
+    with kit.server() as one, kit.server() as other:
+        first.conf["servers"], second.conf["servers"] = servers_of(one), servers_of(other)
+        Cluster(made).start()
+        wait_for(lambda: first.call("SET", "k", "v") == b"OK", 30, "a write")
+        first.stop(), second.stop()
+        saved = [{key: ask(store, "DUMP", key) for key in ask(store, "KEYS", "*")} for store in (one, other)]
+        bring_back(first, one, {}), bring_back(second, other, {})
+        wait_for(lambda: first.call("SET", "new", 1) == b"OK", 60, "a write to the empty shard")
+        bring_back(first, one, saved[0])
+        wait_for(lambda: json.loads(get(first, "/backup/node")[1])["has_foreign_keys"], 60, "the refusal")
+        assert ask(one, "GET", "k") == b"v"
+        bring_back(second, other, saved[1])
+        wait_for(lambda: second.call("APPEND", "k", "") == 1, 60, "the key")

@@ -345,8 +345,10 @@ class Disaster:
         for machine in self.world.machines.values():
             for name, replica in machine.node.replicas.items():
                 record = record_in(machine.store.keys.values.get(RESERVED + name.encode()))
-                if record and 0 < record[1] != replica.copy.ballot.log_id and "FLUSHALL" in replica.trouble:
-                    self.note("the operator empties", machine.member)  # it has a snapshot of that earlier cluster
+                ballot, terms = replica.copy.ballot, replica.copy.log.terms
+                is_earlier = record and (0 < record.log_id != ballot.log_id or ballot.has_lost(record, terms))
+                if is_earlier and "FLUSHALL" in replica.trouble:
+                    self.note("the operator empties", machine.member)  # its snapshot predates an empty start
                     self.switch_off(machine)
                     self.damage(machine, _empty_datastore)
                     self.switch_on(machine)
