@@ -177,36 +177,33 @@ class ClusterScan:
             return AWAY
 
     async def _lacks_keys(self) -> float:
-        return LACKING if self._is_lacking() else WHOLE if await self._identity() is not None else SILENT
-
-    async def _identity(self) -> bytes | None:
-        """This question is cheap, so silence shows a fault of the datastore, and not a slow request."""
+        if self._is_lacking():
+            return LACKING
         try:
             async with asyncio.timeout(SILENT_S):
-                return await self._pages.ask(self._dialect.identity())
+                await self._pages.ask(self._dialect.identity())
         except (TimeoutError, DatastoreUnreachable):
-            return None
+            return SILENT
+        return WHOLE
 
-    async def _while_reachable(self, node: Node, asked: Awaitable[T]) -> T:
-        """Wait for another node's answer, however slow its datastore is. Raise CallError if the node itself hangs."""
+    async def _while_usable(self, node: Node, asked: Awaitable[T], worst: float = LACKING) -> T:
+        """Wait for a node's answer. Raise CallError as soon as its state is worse than `worst`."""
         task = asyncio.ensure_future(asked)
         try:
             while not (await asyncio.wait([task], timeout=SILENT_S))[0]:
-                if await self._lacks(node) == AWAY and not task.done():
+                if await self._lacks(node) > worst and not task.done():
                     raise CallError(f"{node.address} does not answer")
             return task.result()
         finally:
             task.cancel()
 
-    async def _ask(self, node: Node, question: Question[T]) -> T:
-        if node.is_local:
-            return await self._pages.ask(question)
-
+    async def _ask(self, node: Node, question: Question[T], worst: float = LACKING) -> T:
         async def exchange(asked: Requests) -> list[Any]:
             replies = await self._calls.ask_many(node.address, asked.payloads, timeout_ms=ANSWER_MS, is_hasty=True)
             return [reply_of(self._dialect, reply) for reply, _ in replies]
 
-        return await self._while_reachable(node, answer(question, exchange))
+        asked = self._pages.ask(question) if node.is_local else answer(question, exchange)
+        return await self._while_usable(node, asked, worst)
 
     async def _ask_rack(self, scope: Scope, ask: Callable[[], Question[T]]) -> list[T]:
         return await asyncio.gather(*(self._ask(node, ask()) for node in await self._rack(scope)))
@@ -315,7 +312,7 @@ class ClusterScan:
                 found = await self._own_page(*args)
             else:
                 asked = self._calls.call(node.address, "page", *args, timeout_ms=ANSWER_MS, is_hasty=True)
-                found = await self._while_reachable(node, asked)
+                found = await self._while_usable(node, asked)
         except (CallError, DatastoreUnreachable) as problem:
             log.info("keys are read elsewhere: %s", problem)
             return None
@@ -329,14 +326,13 @@ class ClusterScan:
         """Read the local page after the cursor `inner`, which came from the datastore whose identity has checksum
         `mark`.
 
-        Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale, unresponsive or has
-        another identity.
+        Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale or has another identity.
         """
         if not is_chosen and self._is_lacking():
             return None
-        identity = await (self._pages.ask(self._dialect.identity()) if is_chosen else self._identity())
-        if identity is None:
-            return None
+        assert self._topology is not None
+        # A scan that has begun stays with a datastore that is only busy, because it would start again at another one.
+        identity = await self._ask(self._topology.local, self._dialect.identity(), LACKING if is_chosen else SILENT)
         own_mark = zlib.crc32(identity) % (1 << MARK_BITS)
         is_same = not inner or mark == own_mark
         if not (is_chosen or is_same):
@@ -360,23 +356,25 @@ class ClusterScan:
         if options[2] != b"0":  # so that not every page waits for a nearer replica that is unresponsive
             likely = self._last_scanned.get(frozenset(replicas))
             replicas.sort(key=lambda node: node != likely)
-        for worst in (WHOLE, LACKING):
+        for worst in (WHOLE if options[2] == b"0" else SILENT, LACKING):
             others = []
             for node in replicas:
-                if await self._lacks(node) <= worst and (page := await self._elements_at(node, options)):
+                if await self._lacks(node) <= worst and (page := await self._elements_at(node, options, worst)):
                     if page.is_continued:
                         self._last_scanned[frozenset(replicas)] = node
                         return page.cursor, page.elements
                     others.append(node)
             for node in others:
-                if page := await self._elements_at(node, options, restarts=True):
+                if page := await self._elements_at(node, options, worst, restarts=True):
                     self._last_scanned[frozenset(replicas)] = node
                     return page.cursor, page.elements
         raise CallError("no replica of the key answers", "see dynomite-mp status")
 
-    async def _elements_at(self, node: Node, options: Sequence[bytes], *, restarts: bool = False) -> ElementPage | None:
+    async def _elements_at(
+        self, node: Node, options: Sequence[bytes], worst: float, *, restarts: bool = False
+    ) -> ElementPage | None:
         try:
-            return await self._ask(node, self._dialect.element_page(options, restarts=restarts))
+            return await self._ask(node, self._dialect.element_page(options, restarts=restarts), max(worst, SILENT))
         except (CallError, DatastoreUnreachable) as problem:
             log.info("elements are read elsewhere: %s", problem)
             return None

@@ -57,6 +57,8 @@ def test_local_commands_are_answered_while_the_other_datacenter_is_paused(cluste
             assert near.call("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"library"
             assert is_error(near.call("EVALSHA", "0" * 40, 0), "NOSCRIPT")
             assert near.call("ACL", "SETUSER", "new", "on", ">secret") == b"OK"
+            with at_level(cluster.nodes[0], "DC_EACH_SAFE_QUORUM") as everywhere:
+                assert is_error(everywhere.call("FUNCTION", "FLUSH"), "nothing was executed")
         assert subscriber.reply() == [b"message", b"news", b"first"]
         wait_for(lambda: remote.call("EVALSHA", name, 0) == b"loaded", 10, "the script in dc2")
         wait_for(lambda: remote.call("FCALL", "one", 0) == 1, 10, "the function in dc2")

@@ -165,6 +165,8 @@ def test_a_sentinel_client_gets_the_replies_before_the_first_refusal(stage, bloc
             for words in (("FUNCTION", "LOAD", LIBRARY), ("CONFIG", "SET", "notify-keyspace-events", "KA")):
                 assert "nothing was executed" in str(plain.call(*words))
             assert plain.call("FUNCTION", "LIST") == []
+            for command in ("SCAN 0", "KEYS *", "DBSIZE", "RANDOMKEY", "HSCAN h 1073741824", "FLUSHALL"):
+                assert "dynomite-mp: " in str(plain.call(*command.split()))
             plain.call("DYNO_CONFIG:CONN_CONSISTENCY", "dc_one")
             assert len(plain.call("SCRIPT", "LOAD", "return 3")) == 40
 

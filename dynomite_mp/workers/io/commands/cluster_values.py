@@ -13,13 +13,15 @@ node that has missed a change could not be told from one that has made it.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp import checked_files
 from dynomite_mp.enums import Consistency
 from dynomite_mp.membership.places import place_of
+from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.dnode.questions import ALL_NODES
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.workers.io.commands.context import CommandContext
@@ -81,15 +83,16 @@ class ClusterValues:
         return b"" if await self._has_majority(session, times) else error_line("outcome_unknown")
 
     async def _has_majority(self, session: Session, times: Mapping[bytes, int]) -> bool:
-        """Return whether the client's level is met: a node in most racks of this datacenter has these values."""
+        """Return whether the client's level is met: a node in most racks of each of its datacenters has the values."""
         context = self._context
         if session.write_consistency is Consistency.DC_ONE or not context.conversations.is_logged:
             return True
-        nodes = context.near
+        is_each = session.write_consistency is Consistency.DC_EACH_SAFE_QUORUM
+        nodes = [*context.near, *context.remote] if is_each else context.near
         asked = (context.broadcasts.ask(place_of(node), f"{self._subject}?", times) for node in nodes)
         answers = zip(nodes, await asyncio.gather(*asked), strict=True)
-        racks = {node.rack for node, wanted in answers if wanted and not any(wanted)}
-        return 2 * len(racks) > len({node.rack for node in nodes})
+        confirmed = _racks(node for node, wanted in answers if wanted and not any(wanted))
+        return all(2 * confirmed[datacenter] > racks for datacenter, racks in _racks(nodes).items())
 
     def tick(self) -> None:
         self._ticks += 1
@@ -134,6 +137,11 @@ class ClusterValues:
             self._is_unsaved = True
         else:
             self._is_unsaved = False
+
+
+def _racks(nodes: Iterable[Node]) -> Counter[str]:
+    """Return the number of these nodes' racks in each datacenter."""
+    return Counter(datacenter for datacenter, _ in {(node.dc, node.rack) for node in nodes})
 
 
 def _read(path: Path) -> dict[bytes, Entry]:

@@ -19,7 +19,7 @@ from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.databases import anchor, named
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.refusals import fate
-from dynomite_mp.protocol.redis.replies import error_line
+from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.shards import shard_counts
 from dynomite_mp.workers.cluster_view import token_of
@@ -86,6 +86,7 @@ class CommandContext:
         self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter
+        self.remote: list[Node] = []
         self.positions = 0  # the keys of the replication log in this node's datastore
         self._topology: Topology | None = None
         broadcasts.handlers["copies"] = lambda _serial: None
@@ -100,6 +101,7 @@ class CommandContext:
         self.has_one_owner = max(sizes) == 1
         self._topology = topology
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
+        self.remote = [node for node in topology.nodes() if node.dc != topology.local.dc]
         self.broadcasts.place = place_of(topology.local)
         self.positions = shard_counts(topology).get(topology.local, 0) if self.conversations.is_logged else 0
 
@@ -191,6 +193,16 @@ class CommandContext:
             if self.loop.time() >= until_s:
                 break
         return reply
+
+    async def confirm_reads(self, session: Session, key: bytes = b"") -> bytes:
+        """Return the error that a read of `key` gets at the client's quorum level, or empty bytes.
+
+        A listing comes from whichever replicas answer. At a partitioned node, those would be stale.
+        """
+        if session.read_consistency is Consistency.DC_ONE or not self.conversations.is_logged:
+            return b""
+        reply = await self.ask(session, b"EXISTS", key)
+        return reply if is_error(reply) else b""
 
     async def ask_all(
         self, word: str, protocol: int, database: int, options: list[bytes], name: bytes | None = None

@@ -56,10 +56,16 @@ class Keyspace:
             return Later(self._here(session, words))
         if context.has_one_owner and word != "page" and not session.database and context.conversations.is_whole():
             return Later(self._here(session, words))  # not for SCAN, whose cursor other nodes must understand
-        return Later(self._context.ask_all(word, session.protocol, session.database, words[1:]))
+        return Later(self._everywhere(word, session, words))
+
+    async def _everywhere(self, word: str, session: Session, words: list[bytes]) -> bytes:
+        refusal = await self._context.confirm_reads(session)
+        return refusal or await self._context.ask_all(word, session.protocol, session.database, words[1:])
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
         context = self._context
+        if refusal := await context.confirm_reads(session):
+            return refusal
         if not await self._watch.catches_up():
             return error_line("keys_incomplete")
         if not context.positions:
@@ -87,6 +93,8 @@ class Keyspace:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
             return error_line("syntax_error")
+        if refusal := await self._context.confirm_reads(replace(session, read_consistency=session.write_consistency)):
+            return refusal  # a stale listing would leave keys behind
         self._context.broadcasts.ask(self._context.whom_to_tell(session), "flushing")
         if words[0].lower() == b"flushdb":
             return await self._clear(session, session.database)
