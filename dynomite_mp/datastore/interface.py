@@ -256,6 +256,9 @@ class Datastore(Protocol):
         """One write for each key that it writes, because the merge rules take one key at a time. If the command
         cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
 
+    def emptied_by(self, write: Write) -> Collection[int]:
+        """The databases whose keys a write without keys deletes or moves."""
+
     def executor(self) -> Executor: ...
     def conflicts(self) -> Conflicts: ...
 

@@ -14,6 +14,7 @@ Invariants:
   for values, and no value is read twice;
 - a scan lists every key that exists throughout. Any other key is made by an entry, or by a reload at the source, which
   the source adds to the scan's last page;
+- a key that is computed from others during a scan is reloaded, because those may be stale or missing;
 - values depend only on the entries before them. If an election drops some of those, their keys become dirty, so a scan
   outlasts elections;
 - a receiver keeps its source while a value's size explains the wait. Otherwise it would block the next source too;
@@ -58,7 +59,7 @@ Owns = Callable[[bytes], bool] | None
 class Goal(Enum):
     NONE = 0
     SYNC = 1  # the replica has no position until it is done
-    MERGE = 2  # a founder takes the leader's values
+    MERGE = 2  # a founder takes the leader's values, and deletes the keys that the leader has lost since
     EXPIRY = 3  # keys with deadlines are compared with the leader's
     EVICTED = 4  # a replica that has stopped evicting takes the leader's values
 
@@ -100,6 +101,7 @@ class Copier:
         self._leader = self._source = ""
         self._log_info = LogInfo(0, (), 0, 0, 0)
         self._failures = 0
+        self._has_asked_page = False  # last, and not for dirty keys
         self._asked: Asked | None = None
         self._arrived: deque[tuple[Asked, Values]] = deque()
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
@@ -182,7 +184,8 @@ class Copier:
             return None
         if self._asked is None and len(self._arrived) < 2 and self._env.now_ms >= self._again_ms:
             dirty_most = self._pager.page_keys if self._copy.has_position else PAGE_KEYS_MOST
-            wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most
+            delays_commits = dirty and self._copy.has_position and self._has_asked_page  # so the two take turns
+            wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most and not delays_commits
             if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
                 self._ask((), cursor, self._place)
             elif wants_page and not self._arrived:
@@ -229,6 +232,7 @@ class Copier:
             self._scan, scan.which, scan.bound, skip, scan.only_missing,
         )  # fmt: skip
         self._asked, self._moved_ms = Asked(fetch, place, own), self._env.now_ms
+        self._has_asked_page = place is not None
         self._send(fetch)
 
     def _send(self, fetch: Fetch) -> None:

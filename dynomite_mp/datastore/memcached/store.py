@@ -71,6 +71,9 @@ class MemcacheStore:
     def conflicts(self) -> ItemConflicts:
         return ItemConflicts()
 
+    def emptied_by(self, write: Write) -> Collection[int]:
+        return (0,)
+
     def by_key(self, write: Write) -> list[Write]:
         return [write]
 

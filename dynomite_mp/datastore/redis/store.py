@@ -31,7 +31,7 @@ from dynomite_mp.datastore.redis.per_write import (
 )
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
-from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
+from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
 from dynomite_mp.datastore.redis.writes import Effects
@@ -110,6 +110,9 @@ class RedisStore:
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
+
+    def emptied_by(self, write: Write) -> Collection[int]:
+        return emptied_by(write)
 
     def pause(self) -> Job[None]:
         return self._transactions.pause()

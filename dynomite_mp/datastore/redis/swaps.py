@@ -13,12 +13,19 @@ from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
+DATABASES_MOST: Final = 16
 SWAP: Final = re.compile(rb"\*3\r\n\$6\r\nswapdb\r\n", re.IGNORECASE)
 
 
 def swapped_by(write: Write) -> tuple[int, ...]:
     """Return the two databases of a SWAPDB, and nothing for any other write."""
     return () if write[2] or not SWAP.match(write[3]) else tuple(map(int, words_in(write[3])[1:]))
+
+
+def emptied_by(write: Write) -> Collection[int]:
+    """See Datastore.emptied_by."""
+    flushed = {b"flushdb": (write[1],), b"flushall": range(DATABASES_MOST)}
+    return flushed.get(words_in(write[3])[0].lower()) or swapped_by(write)
 
 
 def in_others(names: Iterable[bytes], databases: Collection[int]) -> list[bytes]:

@@ -4,6 +4,7 @@
 
 Invariants:
 - a write is executed only if its number is above the highest of its origin in the log;
+- an entry with a flush or SWAPDB gets no early replies, because a merge cannot repeat a write that has no keys;
 - a request that needs much of the log to be read delays only the later requests of its own origin.
 """
 
@@ -17,6 +18,7 @@ from dynomite_mp.datastore.interface import MANY_COMMANDS, Job, Work
 from dynomite_mp.protocol.log.entries import AT_ONE, AT_QUORUM, RELOAD, RESERVED, RESTATE, Entry, Operation, Write, pack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
+    AT_MAJORITY,
     BLIND,
     MERGE,
     MOVE_HOME,
@@ -231,7 +233,8 @@ class Batches:
                 continue
             elif number <= copy.origins.get(origin, 0):
                 reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, since))
-                batch.answers.append((asked[0], origin, asked[2][2], number, reply))
+                level = _level_of(asked[2], self._stored.needs_majority(origin, number))
+                batch.answers.append((asked[0], origin, level, number, reply))
                 continue
             elif work is not None and self._is_elsewhere(payload):
                 batch.answers.append((asked[0], origin, AT_ANY, number, MOVED))
@@ -410,8 +413,10 @@ class Batches:
         if host.monotonic_us() - began_us > 1000 * SLOW_SHARE * self._env.limits.timeout_ms:
             yield from self._log_results(batch)
         operations: list[Operation] = []
+        needs_majority = ALL_KEYS in batch.journal and _has_write_without_keys(batch.works)
         for work, (origin, number, timestamp, known, source) in zip(batch.works, batch.heads, strict=True):
             if work.is_write:
+                source = AT_QUORUM if needs_majority and known is None and source == AT_ONE else source
                 reply = work.reply if known is None and source <= AT_ONE else known
                 kept = reply if reply is not None and len(reply) <= REPLY_BYTES_KEPT else None
                 operations.append((origin, number, timestamp, kept, work.writes, source))
@@ -427,7 +432,10 @@ class Batches:
                 failed = (key for work in batch.works[first:end] for key in work.failed)
                 reply = pack([*batch.wanted[request[0]], *failed])
                 operations.append((origin, request[0], 0, reply, (), request[4][0]))
-            batch.answers.append((sender, origin, request[2], request[0], reply))
+            elif request[1] == VALUES and (lost := [key for work in batch.works[first:end] for key in work.failed]):
+                reply = pack((yield from copy.datastore.missing(lost)))
+            level = _level_of(request, needs_majority) if needs_majority else request[2]
+            batch.answers.append((sender, origin, level, request[0], reply))
         if batch.arrivals is not None:
             refused = [key for work in batch.works for key in work.failed]
             batch.notes += yield from batch.arrivals.finish(executed, refused)
@@ -445,6 +453,14 @@ class Batches:
                 batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
             elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
                 batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
+
+
+def _has_write_without_keys(works: Iterable[Work]) -> bool:
+    return any(write[3] and not write[2] for work in works if work.has_other_keys for write in work.writes)
+
+
+def _level_of(request: Request, needs_majority: bool) -> int:
+    return AT_MAJORITY if needs_majority and request[1] < BLIND and request[2] == AT_ANY else request[2]
 
 
 def _acknowledgement(origin: int, blind: Request) -> Acknowledgement:

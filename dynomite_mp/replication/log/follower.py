@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, RELOAD, Entry, entry_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
@@ -58,7 +58,7 @@ class Follower:
         self._hand_over: HandOver | None = None
         self._has_handed_over = False
         self._has_keys: bool | None = None  # known just before a sync
-        self._joined_at = 0  # the end of the leader's log at that time
+        self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
         self._received = 0
         self._round = self._commit = self._keep_from = 0
@@ -146,9 +146,11 @@ class Follower:
         if copy.has_moved_keys:
             copy.has_moved_keys = False
             copier.note_moved_keys()
+            if copy.ballot.is_founder:  # keys may have moved behind its own scan too
+                self._hand_over_keys(self._joined)
         if self._hand_over is not None and self._hand_over.is_done:
             self._hand_over = None
-            copier.start(Goal.MERGE, [Pass()])
+            copier.start(Goal.MERGE, FULL)
         if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not copy.expired_ms):
             copier.stop()
         is_due = copy.expired_ms and copier.goal is Goal.NONE
@@ -243,12 +245,15 @@ class Follower:
             self._copier.sync_all_keys()
         elif copy.ballot.is_founder or copy.ballot.base != log_info.base:
             copy.promise(is_founder=True, base=log_info.base)
-            self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, None)
-            self._copier.stop()
+            self._hand_over_keys(log_info)
         self._start(log_info)
 
+    def _hand_over_keys(self, log_info: LogInfo) -> None:
+        self._hand_over = HandOver(self._env, self._shard, self._copy, self.leader, log_info, None)
+        self._copier.stop()
+
     def _start(self, log_info: LogInfo) -> None:
-        self._joined_at, self._received = log_info.last, self._copy.log.last
+        self._joined, self._received = log_info, self._copy.log.last
         self._unapplied.clear()
         self._copier.follow(self.leader, log_info)
         self._env.has_update |= self.needs_sync
@@ -299,6 +304,8 @@ class Follower:
             size_bytes += len(packed[-1])
         entries = [entry_of(one) for one in packed]
         yield from copy.apply(entries, packed, self._copier.goal is Goal.SYNC and self._copier.is_scanning)
+        if copy.has_position and (copy.ballot.is_founder or self._copier.is_scanning):
+            self._doubt_results(entries)
         applied_us = self._env.applied_us[self._shard.name]
         for entry in entries:
             self._env.host.on_written(entry.keys)
@@ -307,13 +314,22 @@ class Follower:
                     applied_us = timestamp
         self._env.applied_us[self._shard.name] = applied_us
 
+    def _doubt_results(self, entries: Sequence[Entry]) -> None:
+        """RENAME may have read a key that is not yet copied, and the scan does not list its target. Unlike a sync, this
+        replica has executed the write, because it can be elected and must then have whole transactions."""
+        for entry in entries:
+            writes = (write for operation in entry.operations for write in operation[4] if len(write[2]) > 1)
+            parts = (part for write in writes for part in self._copy.datastore.by_key(write))
+            if keys := [part[2][0] for part in parts if part[0] == RELOAD]:
+                self._copy.mark_dirty(keys, entry.seq)
+
     def _note_commit(self) -> None:
         copy = self._copy
         copy.commit = max(copy.commit, min(self._commit, copy.log.last))
         ballot = copy.ballot
-        if ballot.unmerged_from and copy.commit >= self._joined_at:
+        if ballot.unmerged_from and copy.commit >= self._joined.last:
             self._forget_unmerged()
-        if not ballot.remembers and copy.clean >= self._joined_at and copy.log.term == self.epoch:
+        if not ballot.remembers and copy.clean >= self._joined.last and copy.log.term == self.epoch:
             copy.promise(remembers=True)
         if self._env.now_ms > self._trimmed_ms + TRIM_MS:
             self._trimmed_ms = self._env.now_ms

@@ -60,7 +60,7 @@ class HandOver:
         ballot = copy.ballot
         self._source = ballot.unmerged_origin or env.host.nonce()
         self._entries = Stream(env, shard.name, self._source, self._merged)
-        self._values = Stream(env, shard.name, env.host.nonce(), lambda *_: None)
+        self._values = Stream(env, shard.name, env.host.nonce(), self._stored)
         self._entries.set_leader(leader, epoch)
         self._values.set_leader(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
@@ -70,6 +70,9 @@ class HandOver:
         self._wanted: dict[bytes, None] = {}
         self._page_keys = PAGE_KEYS_FIRST
         self._listed: list[bytes] = []  # by the scan, and not yet sent
+        self._refused: list[bytes] = []  # the leader lacks them, and its datastore cannot read their DUMPs
+        self._scanned: dict[int, list[bytes]] = {}  # the keys of each page of the scan that is in flight
+        self._began_at = copy.log.last
         self._name = shard.name
         self._after = self._read = after
         self._has_gap = False
@@ -96,7 +99,8 @@ class HandOver:
 
     @property
     def _has_values(self) -> bool:
-        return bool(self._wanted or self._listed) or self._changed_from is not None or self._cursor is not None
+        is_reading = self._changed_from is not None or self._cursor is not None
+        return is_reading or bool(self._wanted or self._listed or self._refused)
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -115,11 +119,22 @@ class HandOver:
             unknown = (key for operation in operations for write in operation[4] for key in write[2])
             self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
 
+    def _stored(self, pending: Pending, reply: bytes | None) -> None:
+        """This replica will delete the keys that the leader lacks, so each has to arrive."""
+        if (keys := self._scanned.pop(pending.number, None)) and reply is None:
+            self._listed += keys
+        elif keys and reply:
+            self._refused += unpack(reply)
+        elif reply and (lost := unpack(reply)):
+            log.error("shard %s: the leader's datastore refuses the values of %.200r", self._name, lost)
+
     def next_job(self) -> Job[None] | None:
         if self._pages is not None:
             return self._send_entries() if self._flying_bytes < BYTES_IN_FLIGHT else None
         if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
             return None
+        if self._is_following and self._copy.clean < self._began_at:
+            return None  # its pages would count as older than a SWAPDB that it has applied
         return self._send_values() if self._has_values else None
 
     def _send_entries(self) -> Job[None]:
@@ -150,25 +165,31 @@ class HandOver:
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
             self._source, self._fork = self._env.host.nonce(), self._copy.clean
-        if not (is_wanted or self._listed):
+        is_portable = bool(self._refused) and not is_wanted
+        if not (is_wanted or is_portable or self._listed):
             assert self._cursor is not None
-            after, self._listed = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
+            after, found = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
+            self._listed += found
             self._cursor = after or None
-        keys = list(islice(reversed(self._wanted) if is_wanted else self._listed, self._page_keys))
+        listed = self._refused if is_portable else self._listed
+        keys = list(islice(reversed(self._wanted) if is_wanted else listed, self._page_keys))
         keys = keys[: (yield from fitting(datastore, keys))]
-        writes = yield from datastore.values(keys, False, self._env.wall_ms())
+        writes = yield from datastore.values(keys, is_portable, self._env.wall_ms())
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
-        if not (is_wanted or self._has_gap):
+        is_conditional = not (is_wanted or is_portable or self._has_gap)
+        if is_conditional:
             writes = datastore.if_absent(writes)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
         self._values.take(pending)
         self._values.send([pending])
+        if is_conditional:
+            self._scanned[pending.number] = keys
         if is_wanted:
             for key in keys:
                 del self._wanted[key]
         else:
-            del self._listed[: len(keys)]
+            del listed[: len(keys)]
 
     def _want_changed(self, start: bytes) -> None:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
+    AT_QUORUM,
     CANCELLED,
     CREATE,
     EXPECT,
@@ -106,6 +107,11 @@ class StoredReplies:
             scan.seq = page[-1].seq
         return found[number][3] if number in found else None
 
+    def needs_majority(self, origin: int, number: int) -> bool:
+        """Whether the request that `find` has just found would be dropped by a hand-over."""
+        found = self._scans[origin][1].get(number) if origin in self._scans else None
+        return found is not None and found[5] == AT_QUORUM
+
     def forget_unused(self) -> None:
         self._scans = {origin: kept for origin, kept in self._scans.items() if kept[0].is_used}
         for scan, _ in self._scans.values():
@@ -187,6 +193,7 @@ class Merge:
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._merged: set[bytes] = set()
+        self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
@@ -220,6 +227,8 @@ class Merge:
             if timestamp < self._concurrent_us and source != self._source:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
+                if write[3] and not write[2]:
+                    self._emptied.update(self._copy.datastore.emptied_by(write))
                 for key in write[2] if write[0] < PUBLISHED else ():
                     is_merged = source == self._source
                     if is_merged and not self._since:
@@ -322,10 +331,11 @@ class Merge:
         return found
 
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
-        """Those of the other side's whole values that win."""
+        """Those of the other side's whole values that win. A value without a timestamp is older than every write."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
         losing.update(filter(self._was_here.get, timestamps))
+        losing.update(write[2][0] for write in writes if write[1] in self._emptied and not timestamps[write[2][0]])
         return [write for write in writes if write[2][0] not in losing]
 
     def _is_outdated(self, key: bytes, timestamp: int) -> bool:

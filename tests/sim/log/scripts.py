@@ -1,8 +1,10 @@
 """What scripted tests of the replication log ask of a simulated datacenter with one shard."""
 
+from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.messages import BLIND, Requests
+from dynomite_mp.protocol.redis import transactions
 
-from .runs import send
+from .runs import Asker, send
 from .world import UNIX_START_US
 
 
@@ -20,6 +22,14 @@ def stored(machine, key):
     """Return the key's value in the machine's own datastore."""
     machine.store.keys.now_ms = (UNIX_START_US + machine.world.now_us) // 1000
     return machine.store.keys.get(key.encode())
+
+
+def flush(machine, level):
+    """Return the reply to a transaction that has only a FLUSHDB."""
+    replies = []
+    machine.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, level, Asker(replies.append))
+    assert machine.world.run(10, lambda: replies)
+    return replies[0]
 
 
 def delay_overwrites(machine):

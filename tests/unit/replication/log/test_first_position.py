@@ -2,11 +2,14 @@
 
 import pytest
 
+from dynomite_mp.protocol.log.messages import AT_MAJORITY
+from dynomite_mp.replication.copy import Goal
 from dynomite_mp.replication.log import hand_over
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import remote_differences, settle_all
-from tests.sim.log.runs import FAULTS, ask, differences, settle
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.runs import FAULTS, Transaction, ask, differences, settle
+from tests.sim.log.scripts import flush, leader_first, replica_of, stored
+from tests.sim.log.store_commands import COMMANDS
 from tests.sim.log.world import UNIX_START_US, World
 
 KEYS = 300
@@ -63,6 +66,57 @@ def test_no_key_is_lost_when_a_replica_is_killed_before_the_keys_are_merged(seed
     settle(world)
     assert differences(world) == [] and stored(machines[place], "k1") == b"7"
     assert [stored(machines[2], member) for member in world.machines] == [b"own"] * 3
+
+
+def merging(world):
+    """Start, and return the leader and a founder that has begun to take the leader's values."""
+    world.start()
+    leader, founder, _ = leader_first_soon(world)
+    assert world.run(5, lambda: replica_of(founder)._copier.goal is Goal.MERGE, every_us=0)
+    return leader, founder
+
+
+@pytest.mark.parametrize("command", [("RENAME", "k{}", "a{}"), ("COPY", "k{}", "a{}"), ("SREM", "s{}", "all")])
+def test_a_write_on_a_key_that_a_founder_has_not_merged_leaves_equal_replicas(command):
+    world = World(0, 3)
+    for machine in filled(world):
+        for number in range(20):
+            store(machine, "SET", f"k{number}", machine.member)
+            store(machine, "SADD", f"s{number}", "all", *[machine.member][: machine.member != min(world.machines)])
+    world.limits = Limits(preferred=[min(world.machines)])
+    leader, founder = merging(world)
+    each = [tuple(word.format(number).encode() for word in command) for number in range(20)]
+    assert len(ask(leader, Transaction(each), level="DC_QUORUM")) == 20 and replica_of(founder).status().is_founder
+    settle(world)
+    assert differences(world) == []
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_keys_that_a_founder_has_read_before_a_flush_do_not_return(seed):
+    world = World(seed, 3)
+    filled(world)
+    world.start()
+    leader = leader_first_soon(world)[0]
+    assert ask(leader, "INCR", "k1", level="DC_QUORUM") == 6
+    flush(leader, AT_MAJORITY)
+    settle(world)
+    assert [stored(one, f"k{key}") for one in world.machines.values() for key in range(KEYS)] == [None] * 3 * KEYS
+
+
+def test_a_founders_key_arrives_although_the_leader_cannot_read_its_dump(monkeypatch):
+    world, restore = World(0, 3), COMMANDS[b"RESTORE"]
+    first, second, _ = filled(world)
+    store(second, "SET", "only here", "kept")
+    world.limits = Limits(preferred=[first.member])
+
+    def refusing(keys, key, *words):
+        is_native = key == b"only here" and b"REPLACE" not in words  # a simulated value is portable only as a RESTORE
+        return b"-ERR DUMP payload version\r\n" if is_native else restore(keys, key, *words)
+
+    monkeypatch.setitem(COMMANDS, b"RESTORE", refusing)
+    world.start()
+    settle(world)
+    assert [stored(one, "only here") for one in world.machines.values()] == [b"kept"] * 3
 
 
 def leader_first_soon(world):

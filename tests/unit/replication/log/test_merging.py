@@ -7,11 +7,11 @@ depend only on the order in time.
 import pytest
 
 from dynomite_mp.protocol.log.entries import pack
-from dynomite_mp.protocol.log.messages import MERGE
+from dynomite_mp.protocol.log.messages import AT_ANY, MERGE
 from dynomite_mp.replication.log.stream import Stream
 from tests.kit.operations import Error, Transaction
 from tests.sim.log.runs import ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, stored
+from tests.sim.log.scripts import flush, leader_first, stored
 
 CASES = {
     # name: (before the partition; the writes of the sides A and B, in the order of time; the value of k)
@@ -101,6 +101,21 @@ def test_a_command_that_is_logged_as_values_does_not_undo_writes_of_its_source(n
     settle(world)
     assert differences(world) == []
     assert (stored(minority, "source"), stored(minority, "k") - {b"x"}) == ({b"old", b"new"}, {b"old"})
+
+
+@pytest.mark.parametrize("place", range(2), ids=["elected", "isolated"])
+def test_a_flush_is_not_acknowledged_without_a_majority_because_it_cannot_be_merged(place):
+    world = started()
+    minority = leader_first(world)[place]
+    run(minority, "SADD k old")
+    heal = partition(world, [minority.member])
+    world.run(2 * place)
+    assert b"outcome unknown" in flush(minority, AT_ANY)
+    assert ask(minority, "SADD", "later", "new") == 1
+    heal()
+    settle(world)
+    assert differences(world) == [] and (stored(minority, "k"), stored(minority, "later")) == ({b"old"}, {b"new"})
+    assert b"OK" in flush(minority, AT_ANY)
 
 
 @pytest.mark.parametrize("racks", [2, 3])
