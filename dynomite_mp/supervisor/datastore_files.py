@@ -1,6 +1,7 @@
 """Prepares the files of the managed datastore for each of its starts, and for a start after it has refused them.
 
-Invariant: a damaged disk engine is moved away only while other replicas are known to hold all of its shards whole.
+Invariant: files that the datastore refuses are moved away only while other replicas are known to hold all of its shards
+whole.
 """
 
 import contextlib
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from dynomite_mp import checked_files
 from dynomite_mp.datastore import append_only, managed
-from dynomite_mp.datastore.engines import DAMAGED_EXIT_CODE, ENGINES, DiskOptions
+from dynomite_mp.datastore.engines import DAMAGED_EXIT_CODE, ENGINES
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.bulletin import LOSS, Bulletin
 from dynomite_mp.ipc.slab import Slab
@@ -42,25 +43,8 @@ def prepare(parts: Boot, *, drops_damaged_keys: bool = False) -> None:
         append_only.check(Path(store.directory), has_replicas=has_replicas(parts))
 
 
-def give_up_if_damaged(parts: Boot, how: Exit, *, was_starting: bool) -> bool:
-    """Move the append-only files away if the server has refused them, and the node has replicas.
-
-    Only the server can tell that a command's name is damaged. Return whether another start is worth trying.
-    """
-    store, said = parts.store, last_words(parts)
-    assert store is not None
-    try:
-        if not (was_starting and store.has_append_only_file and append_only.REFUSAL in said and has_replicas(parts)):
-            return False
-        append_only.move_away(Path(store.directory), f"the datastore cannot load its files: {said}")
-    except (DynomiteError, OSError) as problem:
-        logger.error("the datastore's files cannot be moved away: %s", problem)
-        return False
-    return True
-
-
-class EngineDamage:
-    """Decides about the engine of a disk store that has ended because of damage."""
+class StoreDamage:
+    """Decides about the files of a managed datastore that has ended because it cannot read them."""
 
     def __init__(self, parts: Boot, slab: Slab) -> None:
         self._parts = parts
@@ -68,32 +52,48 @@ class EngineDamage:
         self.why = ""
         """The damage. The supervisor clears it when the store runs again."""
 
-    def on_exit(self, how: Exit, *, may_drop: bool) -> bool:
+    def on_exit(self, how: Exit, *, was_starting: bool, may_drop: bool) -> bool:
         """Return whether the store has found damage that replicas or the dropping of keys may heal."""
-        self.why = _engine_damage(self._parts, how)
+        engine_damage = _engine_damage(self._parts, how)
+        self.why = engine_damage or (_refusal(self._parts) if was_starting else "")
         if not self.why:
             return False
-        if self.give_up_engine():
+        if self.give_up_files():
             return True
         stay = "They stay, because no other replica is known to be whole"
         logger.error("%s. %s. %s", self.why, stay, _ways_out(self._parts))
-        return may_drop or has_replicas(self._parts)
+        return (may_drop and bool(engine_damage)) or has_replicas(self._parts)
 
-    def give_up_engine(self) -> bool:
-        """Move a damaged engine away if other replicas are whole, and return whether it was. The store must be down."""
-        parts = self._parts
-        if not (self.why and (directory := _disk_options(parts).engine_directory).exists()):  # MySQL has no folder
+    def give_up_files(self) -> bool:
+        """Move damaged files away if other replicas are whole, and return whether they were. The store must be down."""
+        store = self._parts.store
+        if not self.why or store is None:
             return False
-        if not is_whole_elsewhere(read_cluster(self._slab)):
+        engine = store.disk_options.engine_directory if store.disk_options else None
+        if (engine and not engine.exists()) or not is_whole_elsewhere(read_cluster(self._slab)):  # MySQL has no folder
             return False
         try:
-            kept = checked_files.move_away(directory, parts.paths.data_dir)  # the next start moves the journal
+            if engine:
+                kept = checked_files.move_away(engine, self._parts.paths.data_dir)  # the next start moves the journal
+                empty = "The datastore starts empty, and gets a full sync"
+                logger.error("%s. %s. Its files are kept in %s", self.why, empty, kept)
+            else:
+                append_only.move_away(Path(store.directory), self.why)
         except (DynomiteError, OSError) as problem:
             logger.error("the datastore's files cannot be moved away: %s", problem)
             return False
-        logger.error("%s. The datastore starts empty, and gets a full sync. Its files are kept in %s", self.why, kept)
         self.why = ""
         return True
+
+
+def _refusal(parts: Boot) -> str:
+    """Return why the server has refused its append-only file, or "".
+
+    Only the server can tell that a command's name is damaged. It says the same about the command of a module that is
+    not loaded, and then every replica may refuse its files.
+    """
+    is_refused = parts.store and parts.store.has_append_only_file and append_only.REFUSAL in (said := last_words(parts))
+    return f"the datastore cannot load its files: {said}" if is_refused else ""
 
 
 def _engine_damage(parts: Boot, how: Exit) -> str:
@@ -125,16 +125,13 @@ def is_whole_elsewhere(cluster: Bulletin) -> bool:
 
 
 def _ways_out(parts: Boot) -> str:
-    """Return what an operator can do about a damaged engine that stays."""
-    options = _disk_options(parts)
+    """Return what an operator can do about damaged files that stay."""
+    assert parts.store is not None
+    other = f"To give up all keys of this node, stop it, and move {parts.store.directory} away or restore a backup"
+    if (options := parts.store.disk_options) is None:
+        return f"If a module is missing, add its `loadmodule` line to datastore_config, and restart the node. {other}"
     drop = "To drop only the damaged keys, set `datastore_drop_damaged_keys: true` and reload or start the node. "
-    other = f"To give up all keys of this node, stop it, and move {options.directory} away or restore a backup"
     return other if ENGINES[options.engine].has_checksums else drop + other
-
-
-def _disk_options(parts: Boot) -> DiskOptions:
-    assert parts.store is not None and parts.store.disk_options is not None
-    return parts.store.disk_options
 
 
 def last_words(parts: Boot) -> str:

@@ -87,7 +87,7 @@ class Supervisor:
         self._credentials = CredentialWatch(parts.credentials, self._announce_credentials, now_ms(), self._try_out)
         self._spawner = Spawner(parts, self.fabric, self._credentials)
         self._probe = StoreProbe()
-        self._damage = datastore_files.EngineDamage(parts, self._slab)
+        self._damage = datastore_files.StoreDamage(parts, self._slab)
         self.children = {
             endpoint: Child(endpoint.role, endpoint.index, policy.LIMITS[endpoint.role])
             for endpoint in start_order(parts)
@@ -170,7 +170,7 @@ class Supervisor:
             if pid in by_pid:
                 self._on_exit(by_pid[pid], how)
         store = self.children.get(Endpoint(Role.DATASTORE, 0))
-        if store is not None and not store.alive and self.shutdown is None and self._damage.give_up_engine():
+        if store is not None and not store.alive and self.shutdown is None and self._damage.give_up_files():
             policy.revive(store)
 
     def _feel_pulses(self) -> None:
@@ -262,9 +262,8 @@ class Supervisor:
             self._tell_role(Role.IO, "set", ["datastore_state", "down"])
             was_refused = how.code is not None and child.state is ProcessState.STARTING
             said = datastore_files.last_words(self.parts) if was_refused else said
-            may_heal = datastore_files.give_up_if_damaged(self.parts, how, was_starting=was_refused)
             may_drop = self.config.datastore_drop_damaged_keys and not self._spawner.drops_damaged_keys
-            may_heal |= self._damage.on_exit(how, may_drop=may_drop)
+            may_heal = self._damage.on_exit(how, was_starting=was_refused, may_drop=may_drop)
             if was_refused and not (may_heal or child.was_ready):  # it cannot boot, whatever code it chose
                 how = Exit(code=ExitCode.BOOT_FAILED)
         action = policy.exited(child, how, now_ms(), self.shutdown)

@@ -265,3 +265,24 @@ def test_a_node_heals_its_own_files_and_needs_no_full_sync(cluster: Cluster) -> 
     with_transfers(cluster, harm)
     assert all(any(path.name.endswith(Path(name).name) for path in kept(node)) for name in names)
     assert (data_dir(node) / "replication").read_text() == "log\n" and not figures(node)["log_full_syncs"]
+
+
+def test_files_that_every_server_refuses_stay_until_the_cause_is_corrected() -> None:
+    """An unknown command stands for a module that no node has loaded."""
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, datastore_persistence="aof_everysec") as cluster:
+        cluster.wait_leading()
+        first = cluster.nodes[0]
+        assert first.call("SET", "amount", "amount=1") == b"OK"
+        wait_for(lambda: all(map(stored_amount, cluster.nodes)), 30, "both replicas")
+        for node in cluster.nodes:
+            node.stop()
+            append(file_of(node, "**/*.incr.aof"), request("demo.set", "key", 1))
+        for node in cluster.nodes:
+            node.start(wait=False)
+        wait_for(lambda: all(node.log().count("`loadmodule` line") > 1 for node in cluster.nodes), 60, "the refusals")
+        for node in cluster.nodes:
+            node.stop()
+            assert not kept(node)
+            change(file_of(node, "**/*.incr.aof"), request("demo.set", "key", 1), b"")
+        cluster.start()
+        wait_for(lambda: first.call("GET", "amount") == b"amount=1", 30, "the key")
