@@ -67,6 +67,8 @@ class Server:
                 self._send(session)
             self._pace(time.monotonic() - began_s)
         self._listener.close()
+        if self._data.options.server:  # the next store of that database may have another data_dir, and so no journal
+            upkeep.store_changes()
         self._data.close()
         upkeep.close()
 

@@ -5,14 +5,15 @@
 
 If the engine falls behind, clients are throttled. While the engine fails or the disk is full, writes are refused.
 
-Invariants: the engine gets a change only after the journal has synced it. Nothing here waits for the engine.
+Invariants: the engine gets a change only after the journal has synced it. Only a stop waits for the engine.
 """
 
+import contextlib
 import itertools
 import logging
 import shutil
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, Final
 
 from dynomite_mp.disk import free_space, layout
@@ -34,6 +35,7 @@ DROPPED_AT_ONCE: Final = 1000
 COMPACT_FROM: Final = 10_000  # compact after this many deleted rows, and at least as many as there are keys
 DISK_LOOK_S: Final = 1.0
 RESERVED_LEAST: Final = 2 << 20  # for the journal, beyond the size of a turn's requests
+LAST_CHECKPOINT_S: Final = 20.0  # the supervisor kills a store that takes a minute to stop
 NEVER: Final = 1 << 63
 
 
@@ -121,6 +123,23 @@ class Upkeep:
             "journal_synced": "{},{}".format(*data.journal.synced),
             "takes_writes": int(records.refusal is None),
         }
+
+    def store_changes(self) -> None:
+        """Make a last checkpoint, and wait for it. If the engine fails, the changes stay in the journal."""
+        end_s = time.monotonic() + LAST_CHECKPOINT_S
+
+        def is_stored() -> bool:
+            wait([self._writing] if self._writing else [], max(end_s - time.monotonic(), 0))
+            self._look_at_writer()
+            return self._unwritten is None
+
+        with contextlib.suppress(ConnectionError):
+            if is_stored():
+                self._data.loans.settle()
+                self._checkpoint()
+                if is_stored() and not self._records.changed_bytes:
+                    return
+        log.warning("the engine has not taken the last writes, so only %s has them", self._data.options.directory)
 
     def close(self) -> None:
         """Stop the writer and close the engine. A compacting engine stays open: it survives that like a kill."""

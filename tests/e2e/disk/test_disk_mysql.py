@@ -159,3 +159,18 @@ def test_a_store_refuses_a_database_that_is_not_its_own_and_keeps_its_journal(se
             assert "belongs to the cluster 'shop'" in refusal(staging)
         server.sql("DROP TABLE shpo.records"), server.sql("RENAME TABLE shop.records TO shpo.records")
         assert shop.using(cluster_names=("renamed",)).start().call("GET", "key") == b"in the journal"
+
+
+def test_after_a_clean_stop_a_start_with_another_directory_loses_no_write(server, tmp_path):
+    with server.store(tmp_path / "right", "stopped") as right:
+        right.call("SET", "first", 1)
+        right.checkpoint()
+        right.call("SET", "string", 1), right.call("RPUSH", "list", "a")
+        assert right.end() == 0 and "has not taken" not in right.log()
+        with server.store(tmp_path / "wrong", "stopped") as wrong:
+            assert wrong.call("EXISTS", "first", "string", "list") == 3
+        assert right.start().call("EXISTS", "first", "string", "list") == 3
+        with server.set_to("read_only", 1):
+            right.call("SET", "late", 1)
+            assert right.end() == 0 and "has not taken the last writes" in right.log()
+        assert right.start().call("GET", "late") == b"1"
