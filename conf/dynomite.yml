@@ -195,7 +195,7 @@ dyn_o_mite:
   #cluster_mode: none
 
   # Allow a script to write undeclared keys that belong to another node. Only scripts with the same first key can
-  # find such keys, and repair and full sync skip them.
+  # find such keys, and backups, repair and full sync skip them.
   #stray_script_keys: false
 
   # Start errors that Redis itself would never return, such as "outcome unknown", with DYNO instead of ERR. EXEC

@@ -225,6 +225,12 @@ class Creation:
             asked |= unasked
         for member in sources.keys() & stale.keys():
             self._progress.note(f"the keys of {member.address} may be stale: {stale[member]}")
+        is_split = len(self._members) > len({member.rack for member in self._members})
+        if is_split and any(isinstance(one, dict) and one.get("has_stray_keys") for one in reports.values()):
+            self._progress.note(
+                "stray_script_keys is set: keys that a script has written at another node than their owner are not in"
+                " the backup"
+            )
         self.reports = {m: one for m, one in reports.items() if m in sources and isinstance(one, dict)} | self.reports
         return sources, stale
 

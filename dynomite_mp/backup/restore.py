@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp.backup import catalog, scratch_server, values
+from dynomite_mp.backup.change_log import span_of
 from dynomite_mp.backup.load import Loader, Outcome, Part, checked_file
 from dynomite_mp.backup.location import Location
 from dynomite_mp.backup.manifest import BackupFile, Manifest, checked_pieces
@@ -108,6 +109,8 @@ def _load(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> Out
     if manifest.cluster != settings["cluster_name"]:
         origin = f"the cluster {manifest.cluster!r}" if manifest.cluster else "a cluster without a name"
         loader.progress.note(f"the backup is of {origin}, and the target is {loader.target.cluster}")
+    if backup.at_ms is None and (span := span_of(backup.location, manifest)):
+        loader.progress.note(f"the change log is not used; --at {time_text(span[1])} would add the later writes")
     shift_ms = loader.target.cluster.now_ms() - manifest.started_ms
 
     def shifted(batch: Batch) -> Batch:

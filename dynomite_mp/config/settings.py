@@ -296,7 +296,7 @@ class Config:
     stray_script_keys: bool = setting(
         "clients", read.read_bool, "false",
         "Allow a script to write undeclared keys that belong to another node. Only scripts with the same first key"
-        " can find such keys, and repair and full sync skip them.", live="workers")
+        " can find such keys, and backups, repair and full sync skip them.", live="workers")
     distinct_errors: bool = setting(
         "clients", read.read_bool, "false",
         'Start errors that Redis itself would never return, such as "outcome unknown", with DYNO instead of ERR.'

@@ -117,7 +117,8 @@ class BackupService:
         self._progress: tuple[int, ...] = ()
         self._progress_s = 0.0
         self.max_value_bytes = context.config.max_value_bytes
-        """A reload may change it."""
+        self.has_stray_keys = context.config.stray_script_keys
+        """A reload may change these two."""
 
     def report(self, view: ClusterView, figures: NodeMetrics, usage: Usage | None) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
@@ -145,6 +146,7 @@ class BackupService:
             "hash_tag": config.hash_tag.decode("latin-1"),
             "has_local_tags": bool(config.hash_tag)
             and not (config.replicate_empty_tags or config.cluster_mode is ClusterMode.SLOTS),
+            "has_stray_keys": self.has_stray_keys,
             "has_slots": config.cluster_mode is ClusterMode.SLOTS,
             "max_value_bytes": self.max_value_bytes,
             "wall_ms": time.time_ns() // 1_000_000,

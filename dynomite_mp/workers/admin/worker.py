@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.compat import stored_phase
+from dynomite_mp.config.settings import told
 from dynomite_mp.ipc.proxies import IoProxy, SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
@@ -180,6 +181,8 @@ class AdminWorker(Worker):
         self.settings.put(key, value)
         if key == "max_value_bytes":
             self._backups.max_value_bytes = int(value)
+        elif key == "stray_script_keys":
+            self._backups.has_stray_keys = bool(told(key, value))
 
     def on_command_result(self, request_id: int, ok: bool, detail: Any) -> None:
         self.link.result(request_id, ok, detail)

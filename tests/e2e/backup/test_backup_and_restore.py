@@ -341,6 +341,7 @@ def test_a_flushall_is_undone_to_the_moment_before(empty, tmp_path):
         node.call("FLUSHALL"), node.call("SET", "later", 1)
         assert recording.stop()["ok"]
     assert "no change log covers" in fails("restore", location, "--at", "2001-01-01T00:00Z", *at(node))
+    assert "change log is not used" in str(succeeds("restore", location, "--replace", "--dry-run", *at(node))["notes"])
     succeeds("restore", location, "--at", before, "--replace", "--verify", *at(node))
     assert content(node) == expected
     succeeds("export", location, tmp_path / "then.rdb.gz", "--at", before)

@@ -59,3 +59,14 @@ def test_a_node_that_uses_fanout_beside_the_log_is_no_source(tmp_path):
         wait_for(lambda: first.call("SET", "new", 1) == b"OK", 30, "a leader")
         backup = succeeds("backup", "create", tmp_path, "--rack", "r3", *at(first))
         assert backup["keys"] == 2 and backup["sources"] != ["dc1/r3/0"]
+
+
+def test_a_backup_says_that_it_lacks_stray_script_keys(tmp_path):
+    with running_cluster({"dc1": {"r1": "oo"}}) as cluster:
+        first, second = cluster.nodes
+        assert "stray" not in str(succeeds("backup", "create", tmp_path, *at(first))["notes"])
+        second.conf["stray_script_keys"] = True
+        second.write_conf()
+        second.signal(signal.SIGHUP)
+        wait_for(lambda: json.loads(get(second, "/backup/node")[1])["has_stray_keys"], 30, "the report")
+        assert "stray_script_keys" in str(succeeds("backup", "create", tmp_path, *at(first))["notes"])
