@@ -7,7 +7,7 @@ from dynomite_mp.replication.copy import Goal
 from dynomite_mp.replication.log import hand_over
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import remote_differences, settle_all
-from tests.sim.log.runs import FAULTS, Transaction, ask, differences, settle
+from tests.sim.log.runs import FAULTS, ask, differences, settle
 from tests.sim.log.scripts import flush, leader_first, replica_of, stored
 from tests.sim.log.store_commands import COMMANDS
 from tests.sim.log.world import UNIX_START_US, World
@@ -80,13 +80,20 @@ def merging(world):
 def test_a_write_on_a_key_that_a_founder_has_not_merged_leaves_equal_replicas(command):
     world = World(0, 3)
     for machine in filled(world):
-        for number in range(20):
+        for number in range(KEYS):
             store(machine, "SET", f"k{number}", machine.member)
             store(machine, "SADD", f"s{number}", "all", *[machine.member][: machine.member != min(world.machines)])
     world.limits = Limits(preferred=[min(world.machines)])
     leader, founder = merging(world)
-    each = [tuple(word.format(number).encode() for word in command) for number in range(20)]
-    assert len(ask(leader, Transaction(each), level="DC_QUORUM")) == 20 and replica_of(founder).status().is_founder
+
+    def is_midway():
+        return sum(stored(founder, f"k{number}") == leader.member.encode() for number in range(KEYS)) >= KEYS // 4
+
+    assert world.run(5, is_midway, every_us=0)
+    founder.pause_store(True)
+    for number in range(40):
+        assert ask(leader, *(word.format(number) for word in command), level="DC_QUORUM") in (1, b"OK", "OK")
+    founder.pause_store(False)
     settle(world)
     assert differences(world) == []
 
