@@ -4,7 +4,7 @@
 
 Keys are read from the nodes of one rack, the nearest that is up to date. A node that is stale or unreachable is
 replaced by one with the same tokens in another rack of its datacenter. Another datacenter is asked only if that does
-not give a complete rack here.
+not give a complete rack here. In a partial partition, a node that reaches better replicas answers the whole command.
 
 A cursor holds the whole position of the scan, so a client can continue at any node. From high bits to low:
 
@@ -63,6 +63,11 @@ class Scope(NamedTuple):
     database: int
     token: int | None
     """If given, only the replicas of this token hold those keys."""
+    may_relay: bool = False
+
+
+class BetterPlacedError(Exception):
+    """The node at the address in `args` reaches replicas that are more current."""
 
 
 class ClusterScan:
@@ -101,6 +106,8 @@ class ClusterScan:
         calls.handlers["end_script"] = self._end_own_script
         calls.handlers["lacks_keys"] = self._lacks_keys
         calls.handlers["page"] = self._own_page
+        calls.handlers["best_state"] = self._best_state
+        calls.handlers["list_keys"] = partial(self.answer, may_relay=False)
 
     def swap(self, topology: Topology) -> None:
         self._topology = topology
@@ -114,13 +121,18 @@ class ClusterScan:
         self._pages.close()
 
     async def answer(
-        self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None
-    ) -> bytes:
+        self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None,
+        *, may_relay: bool = True,
+    ) -> bytes:  # fmt: skip
         """Run the operation named `word`, and return the encoded reply for the client."""
         if word in ("end_script", "end_local_script"):
             return await self._end_script(options, is_local=word == "end_local_script")
         try:
-            return self._dialect.told(await self._words[word](Scope(database, token), options), protocol)
+            try:
+                return self._dialect.told(await self._words[word](Scope(database, token, may_relay), options), protocol)
+            except BetterPlacedError as better:
+                asked = word, protocol, database, list(options), token
+                return bytes(await self._calls.call(better.args[0], "list_keys", *asked, timeout_ms=ANSWER_MS))
         except Refused as refusal:
             return self._dialect.refused(refusal.detail)
         except DynomiteError as problem:
@@ -152,21 +164,48 @@ class ClusterScan:
         """Return the nearest holders that are all up to date, or else the nearest that all answer."""
         end_s = asyncio.get_running_loop().time() + AWAY_S
         while True:
-            found: tuple[float, Sequence[Node]] = AWAY, ()
-            asked: list[tuple[Sequence[Node], list[float]]] = []
-            for nodes in self._holders(scope):
-                asked.append((nodes, await asyncio.gather(*(self._lacks(node) for node in nodes))))
-                alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
-                places = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
-                states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in places), strict=True)
-                found = min(found, (max(states), chosen), key=itemgetter(0))
-                if found[0] == WHOLE:
-                    break
-            if found[0] != AWAY:
-                return found[1]
+            state, nodes = await self._best_rack(scope)
+            if state >= LACKING:
+                await self._relay_if_better(scope, state)
+            if state != AWAY:
+                return nodes
             if asyncio.get_running_loop().time() > end_s:
                 raise CallError("in no rack all nodes answer", "see dynomite-mp status")
             await asyncio.sleep(AGAIN_S)
+
+    async def _best_rack(self, scope: Scope) -> tuple[float, Sequence[Node]]:
+        found: tuple[float, Sequence[Node]] = AWAY, ()
+        asked: list[tuple[Sequence[Node], list[float]]] = []
+        for nodes in self._holders(scope):
+            asked.append((nodes, await asyncio.gather(*(self._lacks(node) for node in nodes))))
+            alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
+            places = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
+            states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in places), strict=True)
+            found = min(found, (max(states), chosen), key=itemgetter(0))
+            if found[0] == WHOLE:
+                break
+        return found
+
+    async def _best_state(self, database: int, token: int | None) -> float:
+        return (await self._best_rack(Scope(database, token)))[0]
+
+    async def _relay_if_better(self, scope: Scope, own_state: float) -> None:
+        """Raise BetterPlacedError if another node of this datacenter finds a better state of the scope's replicas."""
+
+        async def state_at(node: Node) -> float:
+            try:
+                if await self._lacks(node) == AWAY:
+                    return AWAY
+                return float(await self._calls.call(node.address, "best_state", scope.database, scope.token))
+            except CallError:  # an earlier release does not know the question
+                return AWAY
+
+        assert self._topology is not None
+        near = (node for rack in self._topology.local_dc.racks for node in rack.nodes)
+        others = [node for node in near if scope.may_relay and not node.is_local]
+        for node, state in zip(others, await asyncio.gather(*map(state_at, others)), strict=True):
+            if state < own_state:
+                raise BetterPlacedError(node.address)
 
     async def _lacks(self, node: Node) -> float:
         if node.is_local:
@@ -357,6 +396,8 @@ class ClusterScan:
             likely = self._last_scanned.get(frozenset(replicas))
             replicas.sort(key=lambda node: node != likely)
         for worst in (WHOLE if options[2] == b"0" else SILENT, LACKING):
+            if worst == LACKING and scope.token is not None:
+                await self._rack(scope)  # another node may reach a replica that is up to date
             others = []
             for node in replicas:
                 if await self._lacks(node) <= worst and (page := await self._elements_at(node, options, worst)):

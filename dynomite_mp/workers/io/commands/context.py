@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 from dynomite_mp.config.reading import Config
 from dynomite_mp.enums import Consistency
 from dynomite_mp.errors import Fate
-from dynomite_mp.membership.continuum import continuum_of
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.slots import Member
 from dynomite_mp.membership.topology import Node, Topology
@@ -21,7 +20,7 @@ from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.replication.log.shards import shard_counts
+from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shard_counts, shards_of
 from dynomite_mp.workers.cluster_view import token_of
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.conversations import Conversations
@@ -89,6 +88,7 @@ class CommandContext:
         self.remote: list[Node] = []
         self.positions = 0  # the keys of the replication log in this node's datastore
         self._topology: Topology | None = None
+        self._shard_keys: dict[Shard, bytes] = {}
         broadcasts.handlers["copies"] = lambda _serial: None
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -99,7 +99,7 @@ class CommandContext:
         self.is_alone = sum(sizes) == 1 and not self.has_moved  # after a move it runs the log
         self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
-        self._topology = topology
+        self._topology, self._shard_keys = topology, {}
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.remote = [node for node in topology.nodes() if node.dc != topology.local.dc]
         self.broadcasts.place = place_of(topology.local)
@@ -194,15 +194,31 @@ class CommandContext:
                 break
         return reply
 
-    async def confirm_reads(self, session: Session, key: bytes = b"") -> bytes:
-        """Return the error that a read of `key` gets at the client's quorum level, or empty bytes.
+    async def confirm_reads(self, session: Session, keys: Sequence[bytes] = (), *, is_here: bool = False) -> bytes:
+        """Return the error that a read gets at the client's quorum level, or empty bytes.
 
-        A listing comes from whichever replicas answer. At a partitioned node, those would be stale.
+        A listing comes from whichever replicas answer. At a partitioned node, those would be stale. Without `keys`,
+        every shard of the client's database is asked, or with `is_here` those of this node.
         """
         if session.read_consistency is Consistency.DC_ONE or not self.conversations.is_logged:
             return b""
-        reply = await self.ask(session, b"EXISTS", key)
-        return reply if is_error(reply) else b""
+        assert self._topology is not None
+        if not keys:
+            me, named_shards = member_of(self._topology.local), self._key_of_each_shard().items()
+            keys = [b""] if session.database else [key for one, key in named_shards if not is_here or me in one.members]
+        return next(filter(is_error, await asyncio.gather(*(self.ask(session, b"EXISTS", key) for key in keys))), b"")
+
+    def _key_of_each_shard(self) -> dict[Shard, bytes]:
+        assert self._topology is not None
+        if not self._shard_keys:
+            shards = shards_of(self._topology.local_dc)
+            index_of = ShardMap(shards).index_of
+            for name in (b"%d" % number for number in range(TRIED_KEYS)):
+                if (token := token_of(self.config, name)) is not None:
+                    self._shard_keys.setdefault(shards[index_of(token)], name)
+                if len(self._shard_keys) == len(shards):
+                    break
+        return self._shard_keys
 
     async def ask_all(
         self, word: str, protocol: int, database: int, options: list[bytes], name: bytes | None = None
@@ -243,16 +259,11 @@ class CommandContext:
 
         During a topology change, a datastore may also hold copies from other shards.
         """
-        topology, found = self._topology, dict[int, bytes]()
+        topology = self._topology
         if topology is None or set(shard_counts(topology).values()) != {1} or self.is_moving():
             return []
-        continuum = continuum_of(topology.local_rack)
-        for name in (b"%d" % number for number in range(TRIED_KEYS)):
-            if (token := token_of(self.config, name)) is not None:
-                found.setdefault(continuum.owner(token), name)
-            if len(found) == len(topology.local_rack.nodes):
-                return list(found.values())
-        return []
+        keys = list(self._key_of_each_shard().values())
+        return keys if len(keys) == len(topology.local_rack.nodes) else []
 
     @property
     def marks_cursors(self) -> bool:

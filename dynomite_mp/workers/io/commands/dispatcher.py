@@ -126,8 +126,12 @@ class Dispatcher:
     def _register(self, path: RequestPath) -> None:
         self._sessions.on_leaving, self._sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
-        self._sessions.withholds = lambda *reply: self._sentinel.withholds(*reply) or self._cluster.withholds(*reply)
+        self._sessions.error_for = self._error_for
         path.forms.connect(self._execution)
+
+    def _error_for(self, address: str, session: Session | None, error: bytes) -> bytes:
+        told = self._sentinel.error_for(address, session, error)
+        return b"" if self._cluster.withholds(address, session, error) else told
 
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish

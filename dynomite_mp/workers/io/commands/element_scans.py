@@ -31,7 +31,7 @@ class ElementScans:
             reply = await (context.at_leader(session, asked) if session.is_watching else context.ask(session, *words))
             if is_last_page(reply):
                 return reply
-        elif refusal := await context.confirm_reads(session, words[1]):
+        elif refusal := await context.confirm_reads(session, words[1:2]):
             return refusal
         if not cursor and session.is_watching:  # a follower may be missing a write that came before the WATCH
             info = await context.read_at_leader(session, [name], request(b"INFO", b"server"))

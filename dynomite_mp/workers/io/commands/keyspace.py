@@ -25,7 +25,7 @@ from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
-from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.service_watch import ServiceWatch
 
@@ -64,7 +64,7 @@ class Keyspace:
 
     async def _here(self, session: Session, words: list[bytes]) -> bytes:
         context = self._context
-        if refusal := await context.confirm_reads(session):
+        if refusal := await context.confirm_reads(session, is_here=self._sessions.has_slots):
             return refusal
         if not await self._watch.catches_up():
             return error_line("keys_incomplete")
@@ -93,11 +93,17 @@ class Keyspace:
             return await self._alone(session, words)
         if b" ".join(words[1:]).lower() not in (b"", b"sync", b"async"):
             return error_line("syntax_error")
-        if refusal := await self._context.confirm_reads(replace(session, read_consistency=session.write_consistency)):
-            return refusal  # a stale listing would leave keys behind
+        # A stale listing would leave keys behind, so the shards need their majorities before and after the flush.
+        is_all = words[0].lower() == b"flushall"
+        database = 0 if is_all else session.database  # database 0 is on every shard
+        reader = replace(session, read_consistency=session.write_consistency, database=database)
+        if refusal := await self._context.confirm_reads(reader):
+            return refusal
         self._context.broadcasts.ask(self._context.whom_to_tell(session), "flushing")
-        if words[0].lower() == b"flushdb":
-            return await self._clear(session, session.database)
+        reply = await (self._clear_all(session) if is_all else self._clear(session, database))
+        return LEADER_LOST if reply == OK_LINE and await self._context.confirm_reads(reader) else reply
+
+    async def _clear_all(self, session: Session) -> bytes:
         databases = await self._context.ask_all("databases", 2, 0, [])
         if is_error(databases):
             return databases
