@@ -158,13 +158,13 @@ async def test_what_has_not_left_was_missed_for_certain(stage: ReplicaStage) -> 
         port = sock.getsockname()[1]
     transport = next(w.transport for w in peer.writers if w.get_extra_info("peername")[1] == port)
     transport.pause_reading()  # type: ignore[attr-defined]
-    client.writer.write(pipelined(*[("SET", f"k{i}", "x" * 100) for i in range(250)]))
-    await stage.until(lambda: stage.cell("peer_requests") == 500)
+    client.writer.write(pipelined(*[("SET", f"k{i}", "x" * 240) for i in range(120)]))  # within a client's window
+    await stage.until(lambda: stage.cell("peer_requests") == 240)
     transport.abort()
-    await stage.until(lambda: stage.cell("missed_writes") == 250)
+    await stage.until(lambda: stage.cell("missed_writes") == 120)
     kinds = [fields[0] for _name, fields in stage.records()]
     first = kinds.index(HINT_MISSED)
-    assert first > 0 and kinds == [HINT_UNKNOWN] * first + [HINT_MISSED] * (250 - first)
+    assert first > 0 and kinds == [HINT_UNKNOWN] * first + [HINT_MISSED] * (120 - first)
 
 
 @pytest.mark.parametrize("count", [0, 5, 70000])
