@@ -105,8 +105,6 @@ class Outlook:
     """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
     is_behind: bool = True
     """Its datastore may be missing more than the last moment's writes."""
-    lacks_shard: bool = False
-    """At least one shard cannot serve the consistency level."""
 
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
@@ -252,13 +250,6 @@ class ServiceWatch:
         members = {member_of(one.node): one for one in self._sources.members()}
         return serving.obstacle_of(self._views(self._me, members)) is not None
 
-    def lacks_shard(self) -> bool:
-        """Return whether a shard is down now. Unlike `look`, it calls nobody back, so a reply may ask."""
-        if not self._is_first:
-            return self.outlook.lacks_shard
-        members = {member_of(one.node): one for one in self._sources.members()}
-        return not all(view.is_served for view in self._views(self._me, members))
-
     def look(self) -> Outlook:
         """Return the outlook. The first io worker renews it first."""
         if not (self._is_first and self._has_started):
@@ -273,7 +264,6 @@ class ServiceWatch:
         has_log = self._sources.log_node() is not None
         is_behind = has_log and serving.is_behind(own, me, was_behind=self.outlook.is_behind)
         outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None, is_behind)
-        outlook = replace(outlook, lacks_shard=not all(view.is_served for view in views))
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
@@ -408,4 +398,4 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    return outlook.obstacle, outlook.lacks_quorum, outlook.lacks_shard, outlook.is_behind, outlook.masters, contacts
+    return outlook.obstacle, outlook.lacks_quorum, outlook.is_behind, outlook.masters, contacts

@@ -36,6 +36,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from dynomite_mp.datastore.dialect import reply_of
 from dynomite_mp.datastore.question import DatastoreUnreachable, ElementPage, Question, Refused, Requests, answer
 from dynomite_mp.errors import WIRE_ERRORS, DynomiteError
+from dynomite_mp.membership import places
 from dynomite_mp.membership.continuum import Continuum, continuum_of
 from dynomite_mp.membership.topology import Node, Rack, Topology
 from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
@@ -49,9 +50,9 @@ SILENT_S: Final = 0.5  # after so long without an answer, a node or datastore is
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
 NODE_BITS, MARK_BITS = 14, 8
 GENERATIONS, GENERATION_NODES = 31, 512  # their product fits NODE_BITS
-WHOLE, SILENT, LACKING, AWAY = 0, 0.5, 1, 2
-"""A node's state for a scan: up to date, the same with an unresponsive datastore, possibly missing writes, or
-unreachable. Earlier releases round SILENT down."""
+WHOLE, SILENT, DOUBTED, LACKING, AWAY = 0, 0.5, 0.75, 1, 2
+"""A node's state for a scan: up to date, the same with an unresponsive datastore, up to date only by its own account,
+possibly missing writes, or unreachable. Earlier releases round SILENT down."""
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
 
 T = TypeVar("T")
@@ -63,6 +64,8 @@ class Scope(NamedTuple):
     database: int
     token: int | None
     """If given, only the replicas of this token hold those keys."""
+    doubted: Sequence[str] = ()
+    """The places of nodes that are behind by their leader's account. A partitioned node does not know that itself."""
     may_relay: bool = False
 
 
@@ -122,16 +125,17 @@ class ClusterScan:
 
     async def answer(
         self, word: str, protocol: int, database: int, options: Sequence[bytes], token: int | None = None,
-        *, may_relay: bool = True,
+        doubted: Sequence[str] = (), *, may_relay: bool = True,
     ) -> bytes:  # fmt: skip
         """Run the operation named `word`, and return the encoded reply for the client."""
         if word in ("end_script", "end_local_script"):
             return await self._end_script(options, is_local=word == "end_local_script")
         try:
             try:
-                return self._dialect.told(await self._words[word](Scope(database, token, may_relay), options), protocol)
+                scope = Scope(database, token, doubted, may_relay)
+                return self._dialect.told(await self._words[word](scope, options), protocol)
             except BetterPlacedError as better:
-                asked = word, protocol, database, list(options), token
+                asked = word, protocol, database, list(options), token, doubted
                 return bytes(await self._calls.call(better.args[0], "list_keys", *asked, timeout_ms=ANSWER_MS))
         except Refused as refusal:
             return self._dialect.refused(refusal.detail)
@@ -165,7 +169,7 @@ class ClusterScan:
         end_s = asyncio.get_running_loop().time() + AWAY_S
         while True:
             state, nodes = await self._best_rack(scope)
-            if state >= LACKING:
+            if state >= DOUBTED:
                 await self._relay_if_better(scope, state)
             if state != AWAY:
                 return nodes
@@ -177,17 +181,17 @@ class ClusterScan:
         found: tuple[float, Sequence[Node]] = AWAY, ()
         asked: list[tuple[Sequence[Node], list[float]]] = []
         for nodes in self._holders(scope):
-            asked.append((nodes, await asyncio.gather(*(self._lacks(node) for node in nodes))))
+            asked.append((nodes, await asyncio.gather(*(self._state_of(node, scope) for node in nodes))))
             alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
-            places = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
-            states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in places), strict=True)
+            spots = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
+            states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in spots), strict=True)
             found = min(found, (max(states), chosen), key=itemgetter(0))
             if found[0] == WHOLE:
                 break
         return found
 
-    async def _best_state(self, database: int, token: int | None) -> float:
-        return (await self._best_rack(Scope(database, token)))[0]
+    async def _best_state(self, database: int, token: int | None, doubted: Sequence[str]) -> float:
+        return (await self._best_rack(Scope(database, token, doubted)))[0]
 
     async def _relay_if_better(self, scope: Scope, own_state: float) -> None:
         """Raise BetterPlacedError if another node of this datacenter finds a better state of the scope's replicas."""
@@ -196,7 +200,7 @@ class ClusterScan:
             try:
                 if await self._lacks(node) == AWAY:
                     return AWAY
-                return float(await self._calls.call(node.address, "best_state", scope.database, scope.token))
+                return float(await self._calls.call(node.address, "best_state", *scope[:3]))
             except CallError:  # an earlier release does not know the question
                 return AWAY
 
@@ -206,6 +210,9 @@ class ClusterScan:
         for node, state in zip(others, await asyncio.gather(*map(state_at, others)), strict=True):
             if state < own_state:
                 raise BetterPlacedError(node.address)
+
+    async def _state_of(self, node: Node, scope: Scope) -> float:
+        return max(await self._lacks(node), DOUBTED if places.place_of(node) in scope.doubted else WHOLE)
 
     async def _lacks(self, node: Node) -> float:
         if node.is_local:
@@ -400,7 +407,8 @@ class ClusterScan:
                 await self._rack(scope)  # another node may reach a replica that is up to date
             others = []
             for node in replicas:
-                if await self._lacks(node) <= worst and (page := await self._elements_at(node, options, worst)):
+                is_fit = await self._state_of(node, scope) <= worst
+                if is_fit and (page := await self._elements_at(node, options, worst)):
                     if page.is_continued:
                         self._last_scanned[frozenset(replicas)] = node
                         return page.cursor, page.elements

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.kit.cluster import LAYOUTS
+from tests.kit.cluster import LAYOUTS, many
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.sentinel import named_master, open_sentinel_ports, passes
@@ -47,8 +47,11 @@ def test_a_node_without_the_majority_of_one_shard_lists_and_flushes_nothing(stag
         for command in ("KEYS *", "SCAN 0", "DBSIZE", "FLUSHDB", "FLUSHALL"):
             assert str(plain.call(*command.split())).startswith("ERR dynomite-mp: ")
         with Resp(served[0].host, CLIENT_PORT, 60, seeker) as client:
-            assert str(client.call("INCR", key)).startswith("LOADING dynomite-mp: ")
+            assert str(client.call("INCR", key)).startswith("ERR dynomite-mp: ")
             assert client.call("GET", stage.cluster.key_of(served[0])) == b"1"
+        refused = [number for number in (1, 2, 3) if plain.call("SELECT", number) and plain.call("INCR", "n") != 1]
+        with Resp(served[0].host, CLIENT_PORT, 60, seeker) as worker, pytest.raises(ConnectionError):
+            pytest.fail(f"a Sentinel client has got {many(worker, [('SELECT', refused[0]), ('INCR', 'n')])}")
 
 
 def test_a_node_lists_a_shard_that_it_reaches_only_through_other_nodes(stage):
@@ -58,3 +61,14 @@ def test_a_node_lists_a_shard_that_it_reaches_only_through_other_nodes(stage):
         wait_for(lambda: client.call("SET", key, 1) == b"OK", 60, "a write through another node")
         wait_for(lambda: client.call("KEYS", "*") == [key], 60, "the key")
         assert client.call("DBSIZE") == 1
+
+
+def test_a_node_does_not_list_the_keys_of_a_replica_that_has_lost_its_leader(stage):
+    a1, a2, b1, b2, c1, c2 = stage.cluster.nodes
+    key = stage.cluster.key_of(a2)
+    with cut(stage, [a2], [b1, b2, c1, c2]), a1.connect(60) as client:
+        stage.cuts.cut(both_ways([a1], [b2, c2]))
+        wait_for(lambda: b1.call("SET", key, 1) == b"OK", 60, "a write")
+        wait_for(lambda: client.call("KEYS", "*") == [key], 60, "the key")
+        with a2.store() as store:
+            assert store.call("EXISTS", key) == 0

@@ -82,6 +82,7 @@ class CommandContext:
         self.successors: list[Member] = []  # where clients should go, if this node is no member and knows the map
         self.is_moving: Callable[[], bool] = lambda: False  # whether a topology change is copying keys
         self.has_objection: Callable[[], bool] = lambda: False  # see PlacementWatch.objection
+        self.not_current: Callable[[], list[str]] = list  # the places of nodes that are no readers (service_watch)
         self.has_moved = False  # keys have been moved between nodes
         self.nodes = 1
         self.near: list[Node] = []  # the nodes of this datacenter
@@ -233,7 +234,7 @@ class CommandContext:
         name = anchor(database) if database else name
         token = None if name is None else token_of(self.config, name)
         reply: asyncio.Future[bytes] = self.loop.create_future()
-        self.broadcasts.call((word, protocol, database, options, token), ANSWER_S, reply.set_result)
+        self.broadcasts.call((word, protocol, database, options, token, self.not_current()), ANSWER_S, reply.set_result)
         return await reply or error_line("call_lost")
 
     async def copies(self, serial: int | None) -> tuple[int | None, int]:

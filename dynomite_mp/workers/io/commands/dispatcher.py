@@ -74,6 +74,7 @@ class Dispatcher:
         data_dir: Path | None = None,
     ) -> None:
         self.context = context = CommandContext(path.conversations, broadcasts, config)
+        context.not_current = lambda: [peer.place for peer in watch.outlook.peers if not peer.is_reader]
         self._sessions = sessions
         self._auth = Auth(context, sessions)
         self._channels = Channels(context)
@@ -126,12 +127,8 @@ class Dispatcher:
     def _register(self, path: RequestPath) -> None:
         self._sessions.on_leaving, self._sessions.on_closed = self._blocked.leave, self._closed
         path.conversations.dispatcher = self
-        self._sessions.error_for = self._error_for
+        self._sessions.withholds = lambda *reply: self._sentinel.withholds(*reply) or self._cluster.withholds(*reply)
         path.forms.connect(self._execution)
-
-    def _error_for(self, address: str, session: Session | None, error: bytes) -> bytes:
-        told = self._sentinel.error_for(address, session, error)
-        return b"" if self._cluster.withholds(address, session, error) else told
 
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish

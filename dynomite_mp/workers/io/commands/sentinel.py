@@ -10,7 +10,7 @@ Invariants:
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - its Sentinel port then refuses connections (workers.io.listeners), and closes those that ask for the address;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal.
-  If only some shards are down, they get the errors as LOADING, which clients take as transient;
+  In databases 1 and up, they also get it at a node that lacks only that database's shard or home;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
@@ -30,7 +30,7 @@ from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_repl
 from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
-from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.hosts_file import HostsFile
 from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -48,6 +48,7 @@ THIRD_NODES: Final = 3
 SUBSCRIBERS_AT_ONCE: Final = 32
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 NO_MEMBER: Final = error_line("no_member")
+WITHHELD: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("no_home")}
 REFUSALS: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("state_forbids")}
 NAMES_MASTER: Final = frozenset({b"get-master-addr-by-name", b"master", b"masters"})
 HELP: Final = (
@@ -403,15 +404,15 @@ class Sentinel:
         is_meant = _host_of(session) in self._hosts and (channel == SWITCH_MASTER or not is_broad)
         self._channels.notify(session, channel, message.encode(), with_patterns=session.is_at_sentinel or is_meant)
 
-    def error_for(self, address: str, session: Session | None, error: bytes) -> bytes:
-        """See Sessions.error_for. While other shards work, a closed connection would interrupt their requests too."""
+    def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
+        """Return whether a client gets a closed connection in place of the error."""
         if error in REFUSALS and self._hosts and self._must_close_clients and not _is_own_client(session):
             self._refused.add(address)
-        if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
-            return error
-        if error == NO_MEMBER or self._watch.is_blocked():
-            return b""
-        return b"-LOADING" + error.removeprefix(b"-ERR") if error != LEADER_LOST or self._watch.lacks_shard() else error
+        if error not in WITHHELD or not self._hosts.includes(address, session):
+            return False
+        if session is not None and session.database:  # it has one shard and one home, so no other request is served
+            return True
+        return error == NO_MEMBER or (error in WITHOUT_QUORUM and self._watch.is_blocked())
 
     def refusal(self, session: Session, row: Command) -> bytes:
         """Return an error for a message that this node would accept, and could not deliver."""

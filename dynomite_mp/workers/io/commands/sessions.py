@@ -160,8 +160,8 @@ class Sessions:
         self.users = {DEFAULT: default_user(None)}
         self.on_leaving: Callable[[Session], None] = lambda _session: None  # the client has sent EOF
         self.on_closed: Callable[[Session], None] = lambda _session: None
-        self.error_for: Callable[[str, Session | None, bytes], bytes] = lambda _address, _session, error: error
-        """Returns the form of an error that a client gets. Empty bytes close its connection instead."""
+        # Given a client's address, its session and an error: whether the connection is closed in place of that error.
+        self.withholds: Callable[[str, Session | None, bytes], bool] = lambda *_: False
         # A login has failed: reason, object and user name, as in ACL LOG.
         self.on_denied: Callable[[Session, str, bytes, bytes], None] = lambda *_: None
         # Each worker uses its own series, so ids are unique within the node.

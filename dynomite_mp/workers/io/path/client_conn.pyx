@@ -6,7 +6,7 @@ and passes each complete request to `path.handle`.
 Invariants:
 - after QUIT, a protocol error or EOF, the connection is closed once all replies are sent. After a protocol error it
   first waits for the client to close, because a TCP reset could discard the error reply;
-- if the connection is closed in place of an error (Sessions.error_for), the client gets all replies before that error.
+- if the connection is closed in place of an error (Sessions.withholds), the client gets all replies before that error.
 """
 
 import logging
@@ -140,17 +140,13 @@ cdef class ClientConn(SourceConn):
         return taken
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
-        cdef bytes error
         if self.path.protocol.for_client != NULL:
             return self.path.protocol.for_client(&self.notes, p, n, &self.outbuf)
         if self.is_muted:
             return 0
-        if n and p[0] == c"-":
-            error = self.path.sessions.error_for(self.address, self.session, p[:n])
-            if not error:
-                self.is_muted = True
-                return self.finish()
-            p, n = error, len(error)
+        if n and p[0] == c"-" and self.path.sessions.withholds(self.address, self.session, p[:n]):
+            self.is_muted = True
+            return self.finish()
         if self.path.has_distinct_errors:
             return self.path.protocol.append_distinct(&self.outbuf, p, n)
         buf_append(&self.outbuf, p, n)
