@@ -10,7 +10,7 @@ Invariants:
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - its Sentinel port then refuses connections (workers.io.listeners), and closes those that ask for the address;
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal.
-  In databases 1 and up, they also get it at a node that lacks only that database's shard or home;
+  So they do if their database's only shard is down. If some requests were served, a library would repeat those;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
@@ -26,8 +26,10 @@ from typing import Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.commands import Command
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
+from dynomite_mp.workers.cluster_view import token_of
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
@@ -48,7 +50,6 @@ THIRD_NODES: Final = 3
 SUBSCRIBERS_AT_ONCE: Final = 32
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 NO_MEMBER: Final = error_line("no_member")
-WITHHELD: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("no_home")}
 REFUSALS: Final = WITHOUT_QUORUM | {NO_MEMBER, error_line("state_forbids")}
 NAMES_MASTER: Final = frozenset({b"get-master-addr-by-name", b"master", b"masters"})
 HELP: Final = (
@@ -408,11 +409,10 @@ class Sentinel:
         """Return whether a client gets a closed connection in place of the error."""
         if error in REFUSALS and self._hosts and self._must_close_clients and not _is_own_client(session):
             self._refused.add(address)
-        if error not in WITHHELD or not self._hosts.includes(address, session):
+        if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
-        if session is not None and session.database:  # it has one shard and one home, so no other request is served
-            return True
-        return error == NO_MEMBER or (error in WITHOUT_QUORUM and self._watch.is_blocked())
+        token = token_of(self._context.config, anchor(session.database)) if session and session.database else None
+        return error == NO_MEMBER or self._watch.is_blocked() or (token is not None and self._watch.is_down(token))
 
     def refusal(self, session: Session, row: Command) -> bytes:
         """Return an error for a message that this node would accept, and could not deliver."""
