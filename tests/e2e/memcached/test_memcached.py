@@ -101,9 +101,9 @@ def test_a_misshapen_packet_is_the_last_of_its_connection(alone, last, status):
 @pytest.mark.parametrize("goes_on", [True, False], ids=["answered", "lost"])
 def test_gets_of_many_clients_that_wait_together_are_each_answered_their_own(alone, goes_on):
     node, items = alone.nodes[0], {key: key * (1 if place % 9 else 9000) for place, key in enumerate(KEYS[::2])}
-    asked = [KEYS[first : first + 1 + first % 4] for first in range(len(KEYS))] * 8
+    asked = [KEYS[first : first + 1 + first % 4] for first in range(len(KEYS))] * 3  # within a client's window
     with contextlib.ExitStack() as stack:
-        first, *clients = (stack.enter_context(Text(node.host)) for _ in range(7))
+        first, *clients = (stack.enter_context(Text(node.host)) for _ in range(17))
         wait_for(lambda: {first.set(key, value) for key, value in items.items()} == {b"STORED\r\n"}, 30)
         wanted = [first.call(b"get " + b" ".join(keys)) if goes_on else b"END\r\n" for keys in asked]
         all_read = node.status()["memcached_requests"].get("get", 0) + len(clients) * len(asked)
