@@ -105,8 +105,6 @@ class Outlook:
     """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
     is_behind: bool = True
     """Its datastore may be missing more than the last moment's writes."""
-    down: tuple[str, ...] = ()
-    """The names of the shards that cannot serve the consistency level."""
 
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
@@ -252,12 +250,6 @@ class ServiceWatch:
         members = {member_of(one.node): one for one in self._sources.members()}
         return serving.obstacle_of(self._views(self._me, members)) is not None
 
-    def is_down(self, token: int) -> bool:
-        """Return the same for the shard of one token."""
-        members = {member_of(one.node): one for one in self._sources.members()}
-        down = _down(self._views(self._me, members)) if self._is_first else self.outlook.down
-        return any(first <= token <= last for one in self._shards if one.name in down for first, last in one.ranges)
-
     def look(self) -> Outlook:
         """Return the outlook. The first io worker renews it first."""
         if not (self._is_first and self._has_started):
@@ -272,7 +264,6 @@ class ServiceWatch:
         has_log = self._sources.log_node() is not None
         is_behind = has_log and serving.is_behind(own, me, was_behind=self.outlook.is_behind)
         outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None, is_behind)
-        outlook = replace(outlook, down=_down(views))
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
@@ -400,10 +391,6 @@ def own_contact(config: Config) -> Contact:
     return Contact(host, port, config.tls_advertise_port or tls_port, sentinel.port or sentinel_port, sentinel.host)
 
 
-def _down(views: Sequence[ShardView]) -> tuple[str, ...]:
-    return tuple(view.shard.name for view in views if not view.is_served)
-
-
 def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
     led = ((view, sum(row.is_in_sync for row in view.replicas)) for view in own if view.leader)
     return [OwnShard(one.shard.name, one.leader, one.epoch, len(one.shard.members), in_sync) for one, in_sync in led]
@@ -411,4 +398,4 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    return outlook.obstacle, outlook.lacks_quorum, outlook.down, outlook.is_behind, outlook.masters, contacts
+    return outlook.obstacle, outlook.lacks_quorum, outlook.is_behind, outlook.masters, contacts

@@ -10,9 +10,6 @@ from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.sentinel import named_master, open_sentinel_ports, passes
 
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
-SLOW_SCRIPT = """
-local ends = redis.call('TIME')[1] + 5
-while tonumber(redis.call('TIME')[1]) < ends do for _ = 1, 1e5 do end end"""
 
 
 @pytest.fixture(scope="module")
@@ -52,19 +49,9 @@ def test_a_node_without_the_majority_of_one_shard_lists_and_flushes_nothing(stag
         with Resp(served[0].host, CLIENT_PORT, 60, seeker) as client:
             assert str(client.call("INCR", key)).startswith("ERR dynomite-mp: ")
             assert client.call("GET", stage.cluster.key_of(served[0])) == b"1"
-        refused = [number for number in (1, 2, 3) if plain.call("SELECT", number) and plain.call("INCR", "n") != 1]
-        with Resp(served[0].host, CLIENT_PORT, 60, seeker) as worker, pytest.raises(ConnectionError):
-            pytest.fail(f"a Sentinel client has got {many(worker, [('SELECT', refused[0]), ('INCR', 'n')])}")
-
-
-def test_a_sentinel_client_gets_the_error_of_a_slow_script_while_its_shard_is_served(stage, block):
-    """After a closed connection, its library would send the script to each new leader."""
-    wait_for(lambda: all(passes(node, "settled") for node in stage.cluster.nodes), 60, "all nodes to be settled")
-    node, seeker = stage.cluster.nodes[0], block.take()
-    wait_for(lambda: named_master(node, seeker), 60, "a master")
-    with Resp(node.host, CLIENT_PORT, 60, seeker) as client:
-        assert client.call("SELECT", 1) == b"OK"
-        assert "outcome unknown" in str(client.call("EVAL", SLOW_SCRIPT, 1, "k"))
+            pops = [one for number in (1, 2, 3) for one in (("SELECT", number), ("LPOP", "jobs"))]
+            replies = many(client, [*pops, ("PING",)])  # after a close, a library would repeat the successful pops
+            assert None in replies and "ERR dynomite-mp: " in str(replies) and replies[-1] == b"PONG"
 
 
 def test_a_node_lists_a_shard_that_it_reaches_only_through_other_nodes(stage):

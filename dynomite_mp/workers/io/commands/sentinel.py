@@ -9,8 +9,8 @@ Invariants:
 - events go out in order and in batches, because this worker must keep answering the other nodes during a failover;
 - a node that cannot serve names no master, and closes the connections of the hosts that use Sentinel;
 - its Sentinel port then refuses connections (workers.io.listeners), and closes those that ask for the address;
-- those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal.
-  So they do if their database's only shard is down. If some requests were served, a library would repeat those;
+- those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
+- a node that still serves some shards sends its errors, because a library repeats a whole pipeline after a close;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
@@ -26,10 +26,8 @@ from typing import Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.commands import Command
-from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
-from dynomite_mp.workers.cluster_view import token_of
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
@@ -411,8 +409,7 @@ class Sentinel:
             self._refused.add(address)
         if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
-        token = token_of(self._context.config, anchor(session.database)) if session and session.database else None
-        return error == NO_MEMBER or self._watch.is_blocked() or (token is not None and self._watch.is_down(token))
+        return error == NO_MEMBER or self._watch.is_blocked()
 
     def refusal(self, session: Session, row: Command) -> bytes:
         """Return an error for a message that this node would accept, and could not deliver."""
