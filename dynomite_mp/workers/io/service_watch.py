@@ -105,6 +105,8 @@ class Outlook:
     """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
     is_behind: bool = True
     """Its datastore may be missing more than the last moment's writes."""
+    cannot_elect: bool = False
+    """It lacks the quorum, and too few replicas are reachable for an election to help."""
 
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
@@ -243,8 +245,13 @@ class ServiceWatch:
             await asyncio.sleep(LOOK_S)
         return True
 
-    def is_blocked(self) -> bool:
-        """Return whether this node has an obstacle now, however briefly. Other io workers learn it a little later."""
+    def is_blocked(self, *, has_given_up: bool = False) -> bool:
+        """Return whether this node has an obstacle now, however briefly. Other io workers learn it a little later.
+
+        `has_given_up`: a request has an unknown outcome. A partition is known well before it causes that.
+        """
+        if has_given_up and not self._is_first:
+            return bool(self.outlook.obstacle) or self.outlook.cannot_elect
         if not self._is_first:
             return bool(self.outlook.obstacle) or self.outlook.lacks_quorum or len(self._shards) == 1
         members = {member_of(one.node): one for one in self._sources.members()}
@@ -264,6 +271,7 @@ class ServiceWatch:
         has_log = self._sources.log_node() is not None
         is_behind = has_log and serving.is_behind(own, me, was_behind=self.outlook.is_behind)
         outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None, is_behind)
+        outlook = replace(outlook, cannot_elect=of_shards is not None and not of_shards.is_election)
         self._note_sync(me, own)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
@@ -398,4 +406,4 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    return outlook.obstacle, outlook.lacks_quorum, outlook.is_behind, outlook.masters, contacts
+    return outlook.obstacle, outlook.lacks_quorum, outlook.cannot_elect, outlook.is_behind, outlook.masters, contacts

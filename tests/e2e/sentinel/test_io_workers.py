@@ -124,6 +124,16 @@ def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block)
     wait_for(lambda: contents() == [[b"a", b"b"]] * 8, 60, "every job to be back in its place")
 
 
+def test_a_sentinel_client_of_another_io_worker_gets_the_error_of_a_slow_script(stage, block):
+    """After a closed connection, its library would send the script to each new leader."""
+    script = "local t = redis.call('TIME')[1] while redis.call('TIME')[1] - t < 5 do for _ = 1, 1e5 do end end"
+    node, source = stage.cluster.nodes[0], block.take()
+    wait_for(lambda: named_master(node, source), 60, "a master")
+    with at_worker(node, 1, source=source) as client:
+        assert "outcome unknown" in str(client.call("EVAL", script, 1, "k"))
+    wait_for(lambda: all(passes(one, "settled") for one in stage.cluster.nodes), 60, "the end of the script")
+
+
 def test_with_several_shards_no_io_worker_sends_a_sentinel_client_the_errors_of_a_partition(block):
     with running_stage({"dc1": {"r1": "oo", "r2": "o", "r3": "o"}}, prepare=open_sentinel_ports, **CONF) as stage:
         if not stage.allows("partition"):

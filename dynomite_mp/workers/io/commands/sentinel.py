@@ -30,7 +30,7 @@ from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_repl
 from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
-from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.hosts_file import HostsFile
 from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -409,7 +409,7 @@ class Sentinel:
             self._refused.add(address)
         if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
-        return error == NO_MEMBER or self._watch.is_blocked()
+        return error == NO_MEMBER or self._watch.is_blocked(has_given_up=error == LEADER_LOST)
 
     def refusal(self, session: Session, row: Command) -> bytes:
         """Return an error for a message that this node would accept, and could not deliver."""
