@@ -46,6 +46,8 @@ def test_a_node_without_the_majority_of_one_shard_lists_and_flushes_nothing(stag
         wait_for(lambda: plain.call("SET", stage.cluster.key_of(served[0]), 1) == b"OK", 60, "a write on this side")
         for command in ("KEYS *", "SCAN 0", "DBSIZE", "FLUSHDB", "FLUSHALL"):
             assert str(plain.call(*command.split())).startswith("ERR dynomite-mp: ")
+        assert "nothing was executed" in str(plain.call("WATCH", key))
+        assert many(plain, [("MULTI",), ("GET", stage.cluster.key_of(served[0])), ("EXEC",)])[-1] == [b"1"]
         with Resp(served[0].host, CLIENT_PORT, 60, seeker) as client:
             assert str(client.call("INCR", key)).startswith("ERR dynomite-mp: ")
             assert client.call("GET", stage.cluster.key_of(served[0])) == b"1"

@@ -124,7 +124,7 @@ class Transactions:
         for key in keys:
             by_owner.setdefault(self._owner_of(database, named(database, key)), []).append(key)
         parts = self._watched.setdefault(session, {})
-        session.is_watching = True
+        was_watching, session.is_watching = session.is_watching, True
         asked = []
         for owner, own in by_owner.items():
             part = parts.setdefault(owner, Part(database, watch_id=secrets.token_hex(8).encode()))
@@ -135,10 +135,11 @@ class Transactions:
                 self._context.send_transaction(session, part.first_key, transactions.WATCH, requests, part.watch)
             )
         replies = await asyncio.gather(*asked)
-        if session.conn is None:
-            self.forget(session)
         # A watch that was lost with its leader counts as having seen a change, which EXEC will report.
-        return next((reply for reply in replies if is_error(reply) and reply != LEADER_LOST), OK_LINE)
+        reply = next((reply for reply in replies if is_error(reply) and reply != LEADER_LOST), OK_LINE)
+        if session.conn is None or (is_error(reply) and not was_watching):  # no library sends UNWATCH after an error
+            self.forget(session)
+        return reply
 
     def _take_watches(self, session: Session) -> dict[Owner, Part]:
         session.queued, session.is_watching = None, False
