@@ -4,7 +4,8 @@ All processes of the node share them through an append-only file in the runtime 
 was added since its last look, so a change costs the same for any number of users. The file is rewritten by ACL LOAD,
 and when most of its records are outdated.
 
-    file      the time of the last ACL LOAD | record | record ..       each in msgpack
+    file      head | record | record ..       each in msgpack
+    head      the time of the last ACL LOAD | why it could not load the aclfile here, or nothing
     record    name | time of the change, or 0 for a configured user | line of an ACL file, or nothing if deleted
 
 Invariants: a writer holds the lock, and has read the file to its end. A reader ignores an incomplete last record.
@@ -41,7 +42,7 @@ def begin(config: Config, *, inherits_password: bool) -> None:
     try:
         (config.runtime_dir / FILE_NAME).unlink(missing_ok=True)
         if users:  # otherwise keep reading the aclfile: no user could run ACL LOAD
-            _rewrite(config, 0, _configured(users))
+            _rewrite(config, 0, "", _configured(users))
     except OSError as failure:
         raise ConfigError(f"runtime_dir {config.runtime_dir}: {failure.strerror}", "name one with room") from None
 
@@ -55,6 +56,7 @@ class UsersInForce:
         self._users: Users = {}
         self._lines: Lines = {}
         self._loaded_ns = self._newest_ns = 0
+        self._load_problem = ""
         self._fd = -1  # stays open, so that a new file cannot get its inode number
         self._read_bytes = self._records = 0
         self._digest: bytes | None = None
@@ -96,20 +98,22 @@ class UsersInForce:
     def load(self) -> Changes:
         """Put the users of the aclfile in force, and return that change."""
         with self.locked():
-            _rewrite(self._config, at_ns := self._next_ns(), _configured(user_file.load(self._config)))
+            _rewrite(self._config, at_ns := self._next_ns(), "", _configured(user_file.load(self._config)))
         return Changes(at_ns)
 
     def take(self, other: Changes) -> str:
-        """Put another node's changes in force. Return why the aclfile could not be loaded, or ""."""
-        problem = ""
+        """Put another node's changes in force. Return why the aclfile could not be loaded, or "".
+
+        The same ACL LOAD can arrive several times, at any process. Each time gets the result of the first.
+        """
         with self.locked():
             if other.loaded_ns > self._loaded_ns:
                 try:
                     later = {name: one for name, one in self._lines.items() if one[0] > other.loaded_ns}
-                    lines = _configured(user_file.load(self._config)) | later
+                    problem, lines = "", _configured(user_file.load(self._config)) | later
                 except ConfigError as failure:
                     problem, lines = str(failure), self._lines
-                _rewrite(self._config, other.loaded_ns, lines)
+                _rewrite(self._config, other.loaded_ns, problem, lines)
                 self._refresh()
             known, loaded_ns = self._lines, self._loaded_ns
             new = {name: one for name, one in other.lines.items() if one[0] > loaded_ns}
@@ -117,7 +121,7 @@ class UsersInForce:
             for _, line in new.values():
                 users_of(line, "a user from another node")  # a newer release may know more rules
             self._append(new)
-        return problem
+        return self._load_problem if other.loaded_ns == loaded_ns else ""
 
     def _next_ns(self) -> int:
         return max(time.time_ns(), self._loaded_ns + 1, self._newest_ns + 1)  # clocks may differ
@@ -126,7 +130,7 @@ class UsersInForce:
         if not lines:
             return
         if self._fd < 0 or self._records > 2 * len(self._lines) + OUTDATED_KEPT:
-            _rewrite(self._config, self._loaded_ns, self._lines | lines)
+            _rewrite(self._config, self._loaded_ns, self._load_problem, self._lines | lines)
             return
         with self._path.open("r+b") as file:
             file.truncate(self._read_bytes)
@@ -149,7 +153,7 @@ class UsersInForce:
         records.feed(os.pread(self._fd, size_bytes, self._read_bytes))
         is_whole, lines, whole_bytes = not self._read_bytes, Lines(), 0
         if is_whole:
-            self._loaded_ns, whole_bytes = records.unpack(), records.tell()
+            (self._loaded_ns, self._load_problem), whole_bytes = records.unpack(), records.tell()
         for name, at_ns, line in records:
             lines[name], whole_bytes = (at_ns, line), records.tell()
             self._records += 1
@@ -185,6 +189,6 @@ def _packed(lines: Lines) -> bytes:
     return b"".join(msgpack.packb((name, *one)) for name, one in lines.items())
 
 
-def _rewrite(config: Config, loaded_ns: int, lines: Lines) -> None:
-    content = msgpack.packb(loaded_ns) + _packed(lines)
+def _rewrite(config: Config, loaded_ns: int, problem: str, lines: Lines) -> None:
+    content = msgpack.packb((loaded_ns, problem)) + _packed(lines)
     write_atomically(config.runtime_dir / FILE_NAME, content, is_durable=False, mode=0o600)

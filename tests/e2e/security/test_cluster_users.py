@@ -45,8 +45,9 @@ def test_changes_of_users_reach_all_nodes(pair):
     assert ask(here, "root", "ACL", "SAVE") == b"OK" and "user new" in there.conf["aclfile"].read_text()
     here.conf["aclfile"].write_text(USERS)
     there.conf["aclfile"].write_text("user x +nonsense")
-    assert "at node dc/r2/0" in str(ask(here, "root", "ACL", "LOAD"))
+    refusal = ask(here, "root", "ACL", "LOAD")
     there.conf["aclfile"].write_text(USERS)
+    assert "at node dc/r2/0" in str(refusal)
     assert ask(here, "root", "ACL", "LOAD") == b"OK"
     assert [ask(node, "root", "ACL", "USERS") for node in pair] == [[b"app", b"root"]] * 2
 

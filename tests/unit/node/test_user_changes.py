@@ -83,3 +83,13 @@ def test_a_record_that_was_half_written_is_ignored_and_replaced(config):
     assert successor.users().keys() == {b"root"}
     change(successor, b"app", "secret")
     assert UsersInForce(config).users().keys() == successor.users().keys() == {b"root", b"app"}
+
+
+def test_a_failed_load_is_reported_each_time_that_it_arrives(config):
+    first, second = started(config), UsersInForce(config)
+    config.aclfile.write_bytes(b"user x +nonsense")
+    problem = first.take(Changes(2))
+    assert "line 1" in problem and second.take(Changes(2)) == first.take(Changes(2)) == problem
+    assert not second.take(CHANGES[2])
+    config.aclfile.write_bytes(ROOT)
+    assert not second.take(Changes(5)) and not first.take(Changes(5))
