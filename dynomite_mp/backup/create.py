@@ -414,6 +414,11 @@ class _Source:
                 self._progress.advance(len(batch))
         finally:
             self._progress.expect(-unread)
+        if unserved := [str(number) for number in sorted(self._sizes) if number >= self._manifest.databases]:
+            self._progress.note(
+                f"`databases` is {self._manifest.databases}, so the keys that a datastore has in database"
+                f" {', '.join(unserved)} are not in the backup"
+            )
         if reader.has_module_data:
             self._progress.note("data that modules keep outside keys, such as search indexes, is not in the backup")
         yield writer.end()

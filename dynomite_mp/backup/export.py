@@ -25,6 +25,7 @@ from dynomite_mp.backup.rdb_file import (
 )
 from dynomite_mp.backup.restore import Backup
 from dynomite_mp.backup.target import Tally
+from dynomite_mp.errors import BackupError
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.protocol.redis.snapshot import RdbEntry, RdbReader
 
@@ -36,7 +37,7 @@ class _Incomplete(Exception):
 def export(backup: Backup, path: Path, options: LoadOptions, progress: Progress, *, is_native: bool) -> Outcome:
     with backup.parts(options.work_dir, progress) as parts, KeySet() as local_keys:
         exporter = _Exporter(backup, options, progress, local_keys)
-        pieces = exporter.rdb(parts, is_native=is_native)
+        pieces = exporter.rdb(parts, is_native=is_native, replaced=path if path.exists() else None)
         with contextlib.suppress(_Incomplete):  # the outcome names the keys
             write_file(path, compressed(pieces) if path.suffix == ".gz" else pieces)
     tally = exporter.tally
@@ -50,7 +51,7 @@ class _Exporter:
         self._state_ms = backup.at_ms or backup.manifest.started_ms
         self._version = values.PORTABLE_VERSION
 
-    def rdb(self, parts: Sequence[Part], *, is_native: bool) -> Iterator[bytes]:
+    def rdb(self, parts: Sequence[Part], *, is_native: bool, replaced: Path | None) -> Iterator[bytes]:
         libraries: dict[bytes, bytes] = {}
         for part in parts:
             reader = RdbReader()
@@ -68,6 +69,11 @@ class _Exporter:
                 self._progress.advance(len(batch))
         if self.tally.failed.count:
             raise _Incomplete
+        if replaced and not self.tally.written:
+            raise BackupError(
+                f"no key is selected, so {replaced} would be replaced by an empty file",
+                "check the source, --match and --database; to get an empty file, delete that one first",
+            )
         yield writer.end()
 
     def _converted(self, batch: Batch, *, is_native: bool) -> Iterator[RdbEntry]:

@@ -70,3 +70,12 @@ def test_a_backup_says_that_it_lacks_stray_script_keys(tmp_path):
         second.signal(signal.SIGHUP)
         wait_for(lambda: json.loads(get(second, "/backup/node")[1])["has_stray_keys"], 30, "the report")
         assert "stray_script_keys" in str(succeeds("backup", "create", tmp_path, *at(first))["notes"])
+
+
+def test_a_backup_names_the_databases_that_it_leaves_out(tmp_path):
+    with running_cluster({"dc1": {"r1": "o"}}, databases=2) as cluster:
+        (node,) = cluster.nodes
+        assert "databases" not in str(succeeds("backup", "create", tmp_path, *at(node))["notes"])
+        with node.store() as store:
+            kit.run(store, [("SELECT", 3), ("SET", "key", 3)])
+        assert "in database 3 are not" in str(succeeds("backup", "create", tmp_path, *at(node))["notes"])

@@ -86,7 +86,7 @@ def state_of(world):
     paths = "/state/get_state", "/get_consistency", "/homes"
     answers = [get(world.node, path, **TOKEN) for path in paths]
     map_version = re.search(r'"version":\d+', get(world.node, "/topology", **TOKEN)[1])[0]
-    files = sorted(path for path in world.folder.rglob("*") if path.is_file())
+    files = sorted((path, path.read_bytes()) for path in world.folder.rglob("*") if path.is_file())
     return [contents(node) for node in world.production.nodes], answers, map_version, files
 
 
@@ -131,6 +131,7 @@ MISTAKES = [
     ("export {folder}/dump.rdb --overwrite --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("export {folder}/dump.rdb --overwrite {production} --user viewer", "403"),
     ("export {folder}/damaged {folder}/dump.rdb --overwrite", "is damaged"),
+    ("export {folder}/backups {folder}/dump.rdb --overwrite --match mistyped*", "no key is selected"),
     ("export {folder}/backups {manifest} --overwrite", "is a file of a backup"),
     ("backup create {folder}/backups --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("backup create {folder}/backups {production} --user viewer", "403"),
