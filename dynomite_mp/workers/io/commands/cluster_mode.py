@@ -31,7 +31,7 @@ from dynomite_mp.protocol.redis.replies import (
 from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
-from dynomite_mp.workers.io.commands.sentinel import SentinelHosts
+from dynomite_mp.workers.io.commands.sentinel_hosts import SentinelHosts
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.service_watch import OUTSIDE, STARTING, ServiceWatch
 

@@ -17,31 +17,25 @@ Invariants:
 
 import asyncio
 import hashlib
-import math
 import socket
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
 from dynomite_mp.replication.serving import master_for
 from dynomite_mp.workers.io.commands.blocking import BlockedClients
 from dynomite_mp.workers.io.commands.channels import PATTERN, Channels
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
-from dynomite_mp.workers.io.commands.hosts_file import HostsFile
 from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
+from dynomite_mp.workers.io.commands.sentinel_hosts import SentinelHosts, host_of, is_own_client
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.service_watch import LOOK_S, STARTING, STOPPING, Outlook, Peer, ServiceWatch, own_contact
 
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
-OWN_LIBRARY: Final = b"(dynomite-mp)"  # see client.redis_versions.library_options
-HOSTS_MOST: Final = 65536
-TELL_AGAIN_S: Final = 5.0
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
-REPLICA_ROLE_S: Final = 60.0
 SWEEP_S: Final = 0.25
 TELL_SILENCES: Final = 2  # a node that is still reachable after that is not partitioned
 THIRD_NODES: Final = 3
@@ -57,127 +51,6 @@ HELP: Final = (
 )  # fmt: skip
 
 Answer = Callable[[Session, Outlook, str], Reply]
-
-
-class SentinelHosts:
-    """The client hosts that have asked a node of this datacenter where to connect. `word` names their broadcast.
-
-    A client may never ask again, so three invariants hold:
-    - a broadcast follows every request, at once or after TELL_AGAIN_S;
-    - an io worker fetches the hosts of each node that has become reachable, because it may have missed broadcasts;
-    - the hosts are kept in `data_dir`, because all nodes may restart together.
-    """
-
-    def __init__(self, context: CommandContext, word: str = "sentinel_host", data_dir: Path | None = None) -> None:
-        self._context = context
-        self._word = word
-        self._file = HostsFile(data_dir / f"{word}s") if data_dir else None
-        stored = self._file.read() if self._file else ()
-        self._asked_for_replicas_s = dict.fromkeys(stored, -math.inf)  # of every such host, the least recent first
-        self._told: dict[tuple[str, bool], tuple[float, asyncio.Future[list[None]]]] = {}
-        self._untold: set[tuple[str, bool]] = set()  # they have asked again since their broadcast
-        self._informed: dict[str, set[str]] = {}  # by member: the hosts that it is known to have
-        self._peers: Iterable[Peer] = ()
-        self._me = ""
-        self._fetched: set[str] = set()  # members
-        context.broadcasts.handlers |= {word: self._note, f"{word}_for": self._pass_on}
-        context.broadcasts.handlers[f"{word}s"] = lambda: list(self._asked_for_replicas_s)
-
-    def __contains__(self, host: str) -> bool:
-        return host in self._asked_for_replicas_s
-
-    def __bool__(self) -> bool:
-        return bool(self._asked_for_replicas_s)
-
-    def includes(self, address: str, session: Session | None) -> bool:
-        return _host_in(address) in self and not _is_own_client(session)
-
-    def add_client(self, session: Session) -> None:
-        self.add(_host_of(session))
-
-    def expects_replicas(self, host: str) -> bool:
-        return self._context.loop.time() < self._asked_for_replicas_s.get(host, -math.inf) + REPLICA_ROLE_S
-
-    def add(self, host: str, *, wants_replicas: bool = False) -> asyncio.Future[list[None]]:
-        """The future is done when the other nodes know it."""
-        if (host, wants_replicas) in self._told:
-            self._untold.add((host, wants_replicas))
-        else:
-            told = self._context.broadcasts.ask(OWN_DATACENTER, self._word, host, wants_replicas)
-            self._told[host, wants_replicas] = self._context.loop.time(), told
-        return self._told[host, wants_replicas][1]
-
-    def uninformed(self, host: str, peers: Iterable[Peer]) -> list[Peer]:
-        return [one for one in peers if not one.is_reachable or host not in self._informed.get(one.member, ())]
-
-    async def inform(self, host: str, peer: Peer) -> None:
-        if await self._context.broadcasts.ask(peer.place, self._word, host, False):
-            self.count_as_informed(host, peer)
-        else:  # a node that is late fails at once
-            await asyncio.sleep(LOOK_S)
-
-    async def inform_through(self, third: Peer, host: str, peer: Peer) -> None:
-        """The link to the peer may be cut while the log reaches it through a third node."""
-        if any(await self._context.broadcasts.ask(third.place, f"{self._word}_for", host, peer.place)):
-            self.count_as_informed(host, peer)
-        else:
-            await asyncio.sleep(LOOK_S)
-
-    def count_as_informed(self, host: str, peer: Peer) -> None:
-        hosts = self._informed.setdefault(peer.member, set())
-        if len(hosts) >= HOSTS_MOST:
-            hosts.clear()
-        hosts.add(host)
-
-    def follow(self, outlook: Outlook) -> None:
-        """An unreachable node may have restarted."""
-        self._me, self._peers = outlook.me, outlook.peers
-        reachable = {one.member for one in outlook.peers if one.is_reachable}
-        self._informed = {member: hosts for member, hosts in self._informed.items() if member in reachable}
-        self._fetched &= reachable
-
-    def tick(self) -> None:
-        if self._file:
-            self._file.update(self._asked_for_replicas_s)
-        since_s = self._context.loop.time() - TELL_AGAIN_S
-        self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
-        due = self._untold - self._told.keys()
-        self._untold -= due
-        for host, wants_replicas in due:
-            self.add(host, wants_replicas=wants_replicas)
-        for peer in self._peers:
-            is_due = peer.is_reachable and peer.member != self._me and peer.member not in self._fetched
-            if is_due and not self._context.conversations.has_older_nodes:
-                self._fetched.add(peer.member)
-                self._context.spawn(self._fetch(peer))
-
-    async def _fetch(self, peer: Peer) -> None:
-        answers = await self._context.broadcasts.ask(peer.place, f"{self._word}s")
-        if not answers:
-            self._fetched.discard(peer.member)
-        for hosts in answers:
-            for host in hosts:
-                self._note(host, False)
-
-    def _pass_on(self, host: str, place: str) -> bool:
-        """Return whether the node at `place` has confirmed the host. If it has not, tell it."""
-        peer = next((one for one in self._peers if one.place == place and one.is_reachable), None)
-        if peer is None:
-            return False
-        if not self.uninformed(host, [peer]):
-            return True
-        self._context.spawn(self.inform(host, peer))
-        return False
-
-    def _note(self, host: str, wants_replicas: bool) -> bool:
-        known = self._asked_for_replicas_s
-        if self._file and host not in known:
-            self._file.is_outdated = True
-        before_s = known.pop(host, -math.inf)
-        known[host] = self._context.loop.time() if wants_replicas else before_s
-        if len(known) > HOSTS_MOST:
-            del known[next(iter(known))]
-        return True
 
 
 class Sentinel:
@@ -227,20 +100,20 @@ class Sentinel:
         self._hosts.follow(self._watch.outlook)
         self._hosts.tick()
         for session in self._channels.subscribers_of(SWITCH_MASTER, with_patterns=False):
-            self._hosts.add(_host_of(session))
+            self._hosts.add(host_of(session))
         self._close_clients_soon()
 
     # ---- what ROLE and INFO report
 
     def is_replica_for(self, session: Session, outlook: Outlook) -> bool:
         """Return whether this client must not take this node for its master."""
-        host = _host_of(session)
+        host = host_of(session)
         if outlook.obstacle:
             return host in self._hosts
         return self._hosts.expects_replicas(host) and master_for(host, outlook.masters) != outlook.me
 
     def master_of(self, session: Session, outlook: Outlook) -> Peer | None:
-        return outlook.peer(master_for(_host_of(session), outlook.masters))
+        return outlook.peer(master_for(host_of(session), outlook.masters))
 
     def address_of(self, session: Session, peer: Peer) -> tuple[str, int]:
         """A client with TLS gets the TLS port."""
@@ -263,7 +136,7 @@ class Sentinel:
         name = words[-1].decode(errors="replace")
         if verb in self._with_name and name not in self.names:
             return no_array(session.protocol) if verb.startswith(b"get-") else encode_reply(NO_SUCH_MASTER, 2)
-        told = self._hosts.add(_host_of(session), wants_replicas=verb == b"replicas")
+        told = self._hosts.add(host_of(session), wants_replicas=verb == b"replicas")
         if self._uninformed(session, outlook, verb) or (verb == b"replicas" and not told.done()):
             return Later(self._after_informing(session, verb, name, told))
         return self._reply(session, outlook, verb, name)
@@ -285,7 +158,7 @@ class Sentinel:
             return []
         master = self.master_of(session, outlook) if verb in NAMES_MASTER else None
         named = self._readers(session, outlook) if verb == b"replicas" else [master] if master else []
-        return self._hosts.uninformed(_host_of(session), (one for one in named if one.member != outlook.me))
+        return self._hosts.uninformed(host_of(session), (one for one in named if one.member != outlook.me))
 
     async def _after_informing(
         self, session: Session, verb: bytes, name: str, told: asyncio.Future[list[None]]
@@ -295,7 +168,7 @@ class Sentinel:
         A node that does not confirm at once is also asked through the other nodes. The log has further ways to a node,
         so one that stays reachable is named in the end.
         """
-        context, host = self._context, _host_of(session)
+        context, host = self._context, host_of(session)
         until_s = context.loop.time() + TELL_SILENCES * context.config.peer_silence_ms / 1000
         if verb == b"replicas":
             await asyncio.wait([told], timeout=TELL_WAIT_S)
@@ -400,12 +273,12 @@ class Sentinel:
     def _announce(self, session: Session, channel: bytes, message: str) -> None:
         """On a client port, an application's pattern may match by chance. One with `*` gets only a new master."""
         is_broad = any(b"*" in pattern for pattern in session.subscriptions.get(PATTERN, ()))
-        is_meant = _host_of(session) in self._hosts and (channel == SWITCH_MASTER or not is_broad)
+        is_meant = host_of(session) in self._hosts and (channel == SWITCH_MASTER or not is_broad)
         self._channels.notify(session, channel, message.encode(), with_patterns=session.is_at_sentinel or is_meant)
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error."""
-        if error in REFUSALS and self._hosts and self._must_close_clients and not _is_own_client(session):
+        if error in REFUSALS and self._hosts and self._must_close_clients and not is_own_client(session):
             self._refused.add(address)
         if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
             return False
@@ -417,7 +290,7 @@ class Sentinel:
 
     def _sends_away(self, session: Session) -> bool:
         """Pub/Sub needs no quorum, so nothing else tells a client that knows other racks to use one for it."""
-        return self._is_in_minority and (_is_own_client(session) or self._is_cluster_client(session))
+        return self._is_in_minority and (is_own_client(session) or self._is_cluster_client(session))
 
     @property
     def _is_in_minority(self) -> bool:
@@ -460,23 +333,8 @@ def _quorum(_session: Session, outlook: Outlook, _name: str) -> Reply:
     return Status(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
 
 
-def _is_own_client(session: Session | None) -> bool:
-    """The project's own client needs the errors, which tell it that it may send a request to another rack."""
-    return session is not None and OWN_LIBRARY in session.lib_name
-
-
 def _run_id(member: str) -> str:
     return hashlib.sha1(member.encode(), usedforsecurity=False).hexdigest()
-
-
-def _host_of(session: Session) -> str:
-    return _host_in(session.address)
-
-
-def _host_in(address: str) -> str:
-    """An IPv4 client has the same host at a port that listens on `[::]` as at any other port."""
-    host = address.rpartition(":")[0]
-    return host.removeprefix("[::ffff:").removesuffix("]") if host.startswith("[::ffff:") else host
 
 
 def _local_host(session: Session) -> str:

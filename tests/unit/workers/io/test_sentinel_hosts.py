@@ -2,12 +2,12 @@
 
 from types import SimpleNamespace
 
-from dynomite_mp.workers.io.commands.sentinel import TELL_AGAIN_S, SentinelHosts, _host_in
+from dynomite_mp.workers.io.commands.sentinel_hosts import TELL_AGAIN_S, SentinelHosts, host_in
 
 
 def test_an_ipv4_client_has_the_same_host_at_a_dual_stack_port():
-    assert _host_in("[::ffff:10.0.0.9]:4000") == _host_in("10.0.0.9:4001") == "10.0.0.9"
-    assert _host_in("[fd00::9]:4000") == "[fd00::9]"
+    assert host_in("[::ffff:10.0.0.9]:4000") == host_in("10.0.0.9:4001") == "10.0.0.9"
+    assert host_in("[fd00::9]:4000") == "[fd00::9]"
 
 
 def test_a_node_that_has_restarted_between_two_requests_learns_their_host():
