@@ -202,6 +202,10 @@ dyn_o_mite:
   # then returns the error in place of each reply. Set it for phpredis, which otherwise throws no exception.
   #distinct_errors: false
 
+  # Redis clients reach the node through a load balancer. A node that cannot serve then closes a connection in place
+  # of an error, so that the client reconnects to another node.
+  #load_balancer: false
+
   # For tests: forward CONFIG SET, DEBUG, SAVE and similar commands to the datastores.
   #admin_commands: false
 

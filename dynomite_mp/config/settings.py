@@ -302,6 +302,10 @@ class Config:
         'Start errors that Redis itself would never return, such as "outcome unknown", with DYNO instead of ERR.'
         " EXEC then returns the error in place of each reply. Set it for phpredis, which otherwise throws no"
         " exception.", live="workers")
+    load_balancer: bool = setting(
+        "clients", read.read_bool, "false",
+        "Redis clients reach the node through a load balancer. A node that cannot serve then closes a connection in"
+        " place of an error, so that the client reconnects to another node.", live="workers")
     admin_commands: bool = setting(
         "clients", read.read_bool, "false",
         "For tests: forward CONFIG SET, DEBUG, SAVE and similar commands to the datastores.", live="workers")

@@ -106,8 +106,9 @@ class Observer:
                 is_resting = row.role == "no datastore" and now.state == "STANDBY"  # that has its own event
                 if row.role in ROLES and not is_resting and (not old or old.role != row.role or is_current(old)):
                     kind, text = ROLES[row.role]
-                    is_starting = kind == "partition" and row.shard not in self._joined
-                    yield "election" if is_starting else kind, text.format(row.shard)
+                    if kind == "partition" and row.shard not in self._joined:
+                        kind, text = "election", "has started, and has not yet found a leader of shard {}"
+                    yield kind, text.format(row.shard)
         if now.unclean_elections > before.unclean_elections:
             yield "election", "has won an unclean election, so acknowledged writes may be lost"
 

@@ -33,6 +33,7 @@ settings:
   replicate_empty_tags: true
   read_consistency: DC_QUORUM
   write_consistency: DC_QUORUM
+  load_balancer: true
 
 auth:
   # Whether clients need a password. memcached has no login, so it needs false.

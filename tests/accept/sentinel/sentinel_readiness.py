@@ -76,7 +76,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--evictions", type=int, default=6)
     parser.add_argument("--no-haproxy", action="store_true")
     options, findings = parser.parse_args(argv), Findings()
-    with running_stage(LAYOUTS["1x3"], **QUORUM) as stage:
+    with running_stage(LAYOUTS["1x3"], load_balancer=True, **QUORUM) as stage:
         if not options.no_haproxy:
             if not (shutil.which("haproxy") and stage.allows("partition")):
                 print("this needs root, and Debian's nftables and haproxy")

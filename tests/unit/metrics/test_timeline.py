@@ -34,7 +34,8 @@ def test_a_node_that_was_never_reached_and_a_brief_lag_are_no_events():
 def test_a_leader_without_a_majority_is_a_partition_only_after_its_first_election():
     observer = Observer(None)
     events = [one for role in ("isolated", "follower", "isolated") for one in observer.events("a", seen(role), 0)]
-    assert [one.kind for one in events if "majority" in one.text] == ["election", "partition"]
+    assert [one.kind for one in events if "majority" in one.text] == ["partition"]
+    assert [one.kind for one in events if "not yet found a leader" in one.text] == ["election"]
 
 
 def test_a_sync_has_a_beginning_and_an_end():

@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from dynomite_mp.protocol.redis import patterns
 from dynomite_mp.protocol.redis.replies import encode_reply, pushed
@@ -32,6 +32,7 @@ class Channels:
         self._subscribers: dict[str, dict[bytes, dict[Session, None]]] = {kind: {} for kind in KINDS}
         self._patterns: dict[bytes, re.Pattern[bytes]] = {}
         context.broadcasts.handlers |= {"message": self._deliver, "channels": self._names, "subscribers": self._counts}
+        context.broadcasts.subject_words["message"] = 2
         self.handlers: Handlers = {
             **{f"{kind}subscribe": partial(self._subscribe, kind) for kind in KINDS},
             **{f"{kind}unsubscribe": partial(self._unsubscribe, kind) for kind in KINDS},
@@ -51,6 +52,15 @@ class Channels:
         names = self._matching(channel) if with_patterns else ()
         groups = [self._subscribers[CHANNEL].get(channel, {}), *(self._subscribers[PATTERN][name] for name in names)]
         return list({session: None for group in groups for session in group})
+
+    def receivers_of(self, subjects: list[list[Any]] | None) -> set[Session]:
+        """Return the subscribers of applications that would get messages with those kinds and channels, or with any."""
+        if subjects is None:
+            names = [(kind, name) for kind in KINDS for name in self._subscribers[kind]]
+        else:
+            names = [(kind, name) for kind, name in subjects]
+            names += [(PATTERN, one) for kind, name in subjects if kind == CHANNEL for one in self._matching(name)]
+        return {session for kind, name in names for session in self._of_applications(kind, name)}
 
     def notify(self, session: Session, channel: bytes, message: bytes, *, with_patterns: bool) -> None:
         """Send one subscriber a message of the node itself."""

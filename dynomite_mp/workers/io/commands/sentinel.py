@@ -12,16 +12,19 @@ Invariants:
 - those hosts get a closed connection in place of that node's errors, which workers such as Celery's take as fatal;
 - a node that still serves some shards sends its errors, because a library repeats a whole pipeline after a close;
 - that node also closes any other client after refusing it, because a client may have asked from another address;
+- with `load_balancer`, every client gets a closed connection in place of those errors, and none keeps waiting;
+- a subscriber that may be moved in any of these ways is closed after a lost message, as in a failover of Redis;
 - every other host sees a master at every node, because some libraries refuse to write to a replica.
 """
 
 import asyncio
 import hashlib
+import logging
 import socket
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply, error_line, no_array
@@ -32,7 +35,10 @@ from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext,
 from dynomite_mp.workers.io.commands.sentinel_events import CHANNELS, SWITCH_MASTER, Named, events_between
 from dynomite_mp.workers.io.commands.sentinel_hosts import SentinelHosts, host_of, is_own_client
 from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.peers.relay import MISSED
 from dynomite_mp.workers.io.service_watch import LOOK_S, STARTING, STOPPING, Outlook, Peer, ServiceWatch, own_contact
+
+log = logging.getLogger("dynomite_mp.io")
 
 NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
@@ -90,6 +96,7 @@ class Sentinel:
         }
         self.handlers: Handlers = {"sentinel": self._answer}
         watch.on_change = self._on_change
+        context.broadcasts.handlers[MISSED] = self._close_subscribers
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -278,6 +285,8 @@ class Sentinel:
 
     def withholds(self, address: str, session: Session | None, error: bytes) -> bool:
         """Return whether a client gets a closed connection in place of the error."""
+        if error in REFUSALS and self._is_balanced(session):
+            return error not in WITHOUT_QUORUM or self._watch.is_blocked(has_given_up=error == LEADER_LOST)
         if error in REFUSALS and self._hosts and self._must_close_clients and not is_own_client(session):
             self._refused.add(address)
         if (error != NO_MEMBER and error not in WITHOUT_QUORUM) or not self._hosts.includes(address, session):
@@ -290,7 +299,24 @@ class Sentinel:
 
     def _sends_away(self, session: Session) -> bool:
         """Pub/Sub needs no quorum, so nothing else tells a client that knows other racks to use one for it."""
-        return self._is_in_minority and (is_own_client(session) or self._is_cluster_client(session))
+        can_move = self._is_balanced(session) or is_own_client(session) or self._is_cluster_client(session)
+        return self._is_in_minority and can_move
+
+    def _is_balanced(self, session: Session | None) -> bool:
+        return self._context.config.load_balancer and not is_own_client(session)
+
+    def _close_subscribers(self, subjects: list[list[Any]] | None) -> None:
+        """Celery, for example, reads its results again only after it has reconnected."""
+        for session in self._channels.receivers_of(subjects):
+            is_directed = self._hosts.includes(session.address, session) or self._is_cluster_client(session)
+            if is_directed or self._is_balanced(session):
+                log.warning("the subscriber %s is closed, because it may have missed messages", session.address)
+                self._dismiss(session)
+
+    def _dismiss(self, session: Session) -> None:
+        session.is_closing = True
+        if session.conn is not None and not self._blocked.dismiss(session):
+            self._context.conversations.follow(session.conn)
 
     @property
     def _is_in_minority(self) -> bool:
@@ -315,13 +341,11 @@ class Sentinel:
         while self._must_close_clients:
             refused, self._refused = self._refused, set()
             for session in conversations.open_sessions():
-                is_subscriber = session.subscriptions and self._sends_away(session)
-                is_moved = is_subscriber or session.address in refused or self._hosts.includes(session.address, session)
-                if session.conn is None or session.is_at_sentinel or not is_moved:
-                    continue
-                session.is_closing = True
-                if not self._blocked.dismiss(session):
-                    conversations.follow(session.conn)
+                is_waiting = session.subscriptions or (session.is_blocked and self._is_balanced(session))
+                is_known = session.address in refused or self._hosts.includes(session.address, session)
+                is_moved = is_known or (is_waiting and self._sends_away(session))
+                if session.conn is not None and is_moved and not session.is_at_sentinel:
+                    self._dismiss(session)
             await asyncio.sleep(SWEEP_S)
         self._refused.clear()
 

@@ -6,11 +6,12 @@
 This module also carries the worker's calls to its own replication process. The handler of a verb defines its meaning.
 
 Invariants: broadcasts to the same `whom` keep their order. An unreachable worker misses them and gives no answer.
+It is later told the subjects of those that have one.
 """
 
 import asyncio
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, WITH_OWN_NODE, answer_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peers.relay import Relay
+from dynomite_mp.workers.io.peers.relay import Relay, Subject
 
 Answered = Callable[[bytes], object]
 Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
@@ -36,6 +37,8 @@ class Broadcasts:
         self._calls: dict[int, tuple[Answered, float]] = {}
         self._unsent: dict[str, list[Asked]] = {}
         self.handlers: dict[str, Callable[..., Any]] = {}
+        self.subject_words: dict[str, int] = {}
+        """By verb: how many of its first arguments are the subject."""
         self.place = ""
         self.is_alone = True
         path.questions.on_hear = self._from_node
@@ -82,11 +85,13 @@ class Broadcasts:
     def _send(self) -> None:
         unsent, self._unsent = self._unsent, {}
         for whom, asked in unsent.items():
-            self._tell(whom, msgpack.packb([one[0] for one in asked]), partial(_share_out, asked))
+            calls, words = [one[0] for one in asked], self.subject_words
+            subjects = {call[1 : 1 + words[call[0]]] for call in calls if call[0] in words}
+            self._tell(whom, msgpack.packb(calls), partial(_share_out, asked), subjects)
 
-    def _tell(self, whom: str, news: bytes, answered: Answered) -> None:
+    def _tell(self, whom: str, news: bytes, answered: Answered, subjects: Collection[Subject] = ()) -> None:
         async def tell() -> None:
-            answers = await self._relay.tell(whom, news)
+            answers = await self._relay.tell(whom, news, subjects)
             self._path.conversations.make_way()
             answered(answers)
 

@@ -6,15 +6,18 @@
 Broadcasts have their own connections, so a flood of them delays neither requests nor the log.
 The relay does not read broadcasts, and stores none for an unreachable node.
 Invariants: the broadcasts of one io worker reach every other worker in order and at most once. If a node has not
-answered within ANSWER_S, the relay stops waiting for it until it answers again.
+answered within ANSWER_S, the relay stops waiting for it until it answers again. A node that may have missed
+broadcasts gets the broadcast MISSED with their subjects, before any later one and as soon as it can be reached.
 """
 
 import asyncio
 import itertools
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
+
+import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.membership.places import place_of
@@ -27,6 +30,11 @@ log = logging.getLogger("dynomite_mp.io")
 ANSWER_S: Final = 1.0
 REMOTE_NODES: Final = "-"  # the nodes of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
+RETRY_S: Final = 0.2
+MISSED: Final = "missed"
+SUBJECTS_MOST: Final = 10_000  # for one node; with more, MISSED has None, which stands for all subjects
+
+Subject = tuple[Any, ...]
 
 
 @dataclass(slots=True)
@@ -34,11 +42,12 @@ class Way:
     """The queue of broadcasts for one node."""
 
     address: str
-    waiting: list[tuple[bytes, asyncio.Future[bytes]]] = field(default_factory=list)
+    waiting: list[tuple[bytes, asyncio.Future[bytes], Collection[Subject]]] = field(default_factory=list)
     waiting_bytes: int = 0
     sender: asyncio.Task[None] | None = None
     is_late: bool = False
     is_losing: bool = False
+    missed: set[Subject] = field(default_factory=set)
 
 
 class Relay:
@@ -65,7 +74,7 @@ class Relay:
                 for whom in (place_of(node), questions.ALL_NODES, side):
                     self._ways.setdefault(whom, []).append(way)
 
-    async def tell(self, whom: str, news: bytes) -> bytes:
+    async def tell(self, whom: str, news: bytes, subjects: Collection[Subject] = ()) -> bytes:
         """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
         loop = asyncio.get_running_loop()
         near: dict[int, asyncio.Future[bytes]] = {}
@@ -78,8 +87,8 @@ class Relay:
         if whom == questions.ALL_NODES_LOCAL_ANSWERS:
             whom = questions.OWN_DATACENTER
             for way in self._ways.get(REMOTE_NODES, ()):
-                self._queue(way, frame)
-        far = {self._queue(way, frame): way for way in self._ways.get(whom, ())}
+                self._queue(way, frame, subjects)
+        far = {self._queue(way, frame, subjects): way for way in self._ways.get(whom, ())}
         if awaited := [*near.values(), *(answer for answer, way in far.items() if not way.is_late)]:
             for late in (await asyncio.wait(awaited, timeout=ANSWER_S))[1] & far.keys():
                 far[late].is_late = True
@@ -91,32 +100,43 @@ class Relay:
         if number in self._asked:
             self._asked.pop(number).set_result(answer)
 
-    def _queue(self, way: Way, frame: bytes) -> asyncio.Future[bytes]:
+    def _queue(self, way: Way, frame: bytes, subjects: Collection[Subject]) -> asyncio.Future[bytes]:
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         if way.waiting_bytes > WAITING_BYTES:
-            self._lose(way, "it does not take them as fast as they come")
+            self._lose(way, "it does not take them as fast as they come", [subjects])
             answer.set_result(b"")
             return answer
-        way.waiting.append((frame, answer))
+        way.waiting.append((frame, answer, subjects))
         way.waiting_bytes += len(frame)
         if way.sender is None or way.sender.done():
             way.sender = asyncio.create_task(self._send(way))
         return answer
 
     async def _send(self, way: Way) -> None:
-        while way.waiting:
+        while way.waiting or (way.missed and way.address in self._calls.addresses):
             batch, way.waiting, way.waiting_bytes = way.waiting, [], 0
+            missed, way.missed = way.missed, set()
+            notice = [_notice(missed)] if missed else []
             try:
-                replies = await self._calls.ask_many(way.address, [frame for frame, _ in batch], kind=NEWS)
-                answers = [questions.call_answered(reply) for reply, _ in replies]
+                replies = await self._calls.ask_many(way.address, notice + [one[0] for one in batch], kind=NEWS)
+                answers = [questions.call_answered(reply) for reply, _ in replies[len(notice) :]]
                 way.is_late = way.is_losing = False
             except (CallError, ProtocolError) as problem:
-                self._lose(way, str(problem))
+                self._lose(way, str(problem), [missed, *(one[2] for one in batch)])
                 answers = [b""] * len(batch)
-            for (_, future), answer in zip(batch, answers, strict=True):
+            for (_, future, _), answer in zip(batch, answers, strict=True):
                 future.set_result(answer)
+            if way.missed and not way.waiting:
+                await asyncio.sleep(RETRY_S)
 
-    def _lose(self, way: Way, why: str) -> None:
+    def _lose(self, way: Way, why: str, lost: Sequence[Collection[Subject]]) -> None:
         if not way.is_losing:
             log.warning("subscribers at %s may miss messages: %.200s", way.address, why)
         way.is_losing = way.is_late = True
+        for subjects in lost:
+            if len(way.missed) <= SUBJECTS_MOST:
+                way.missed.update(subjects)
+
+
+def _notice(missed: set[Subject]) -> bytes:
+    return questions.hear(msgpack.packb([(MISSED, list(missed) if len(missed) <= SUBJECTS_MOST else None)]))

@@ -1,0 +1,59 @@
+"""With `load_balancer`, a node closes the clients that another node would serve better."""
+
+import random
+
+import pytest
+
+from tests.kit.cluster import LAYOUTS
+from tests.kit.faults import FAULTS, both_ways, running_stage
+from tests.kit.nodes import wait_for
+from tests.kit.sentinel import passes
+
+QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
+
+
+@pytest.fixture(scope="module")
+def shared_stage():
+    with running_stage(LAYOUTS["1x3"], load_balancer=True, replication="log", **QUORUM) as made:
+        if not made.allows("partition"):
+            pytest.skip("a partition needs root and nftables")
+        yield made
+        assert not [node.tail(40) for node in made.cluster.nodes if "Traceback" in node.log()]
+
+
+@pytest.fixture
+def stage(shared_stage):
+    wait_for(lambda: all(passes(node, "synced") for node in shared_stage.cluster.nodes), 60, "all nodes to be synced")
+    return shared_stage
+
+
+def test_a_partitioned_node_closes_its_clients_in_place_of_errors(stage):
+    node, *others = stage.cluster.nodes
+    with node.connect(60) as worker, node.connect(60) as subscriber, node.connect(60) as writer:
+        subscriber.call("SUBSCRIBE", "news")
+        worker.send("BRPOP", "jobs", 0)
+        stage.cuts.cut(both_ways([node], others))
+        try:
+            writer.send("INCR", "n")
+            assert writer.at_eof() and subscriber.at_eof() and worker.at_eof()
+        finally:
+            stage.cuts.heal()
+
+
+def test_a_subscriber_that_has_missed_a_message_is_closed(stage):
+    node, publisher, _ = stage.cluster.nodes
+    with node.connect(60) as named, node.connect(60) as by_pattern:
+        named.call("SUBSCRIBE", "result")
+        by_pattern.call("PSUBSCRIBE", "res*")
+        wait_for(lambda: publisher.call("PUBLISH", "result", "first") == 2, 60, "a message")
+        losses = publisher.log().count("may miss messages")
+        strike = FAULTS["pause-node"](stage, node, random.Random(0))
+        try:
+            publisher.call("PUBLISH", "result", "second")
+            wait_for(lambda: publisher.log().count("may miss messages") > losses, 60, "the loss")
+        finally:
+            strike.mend()
+        for subscriber in (named, by_pattern):
+            with pytest.raises(ConnectionError):
+                while subscriber.reply()[-1] in (b"first", b"second"):
+                    pass
