@@ -101,7 +101,7 @@ class Leader:
         self.is_leaving = False
         self.is_unclean = False  # it may lack committed entries
         self.may_repeat = bool(copy.remains)  # see Status
-        self.awaits_successor = True  # if its keys have expired early: a follower that has them is catching up
+        self.awaits_successor = True  # if its keys have expired early: a reachable replica may have them
         self.admission = Admission()
         self.step_ms = self._commit_ms = env.now_ms  # when its datastore last answered, and the last commit
 

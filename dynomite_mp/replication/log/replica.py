@@ -67,6 +67,11 @@ HAS_OTHER_LOG: Final = (
     "with an empty data_dir and an empty datastore"
 )
 
+AWAITS_EXPIRING_KEYS: Final = (
+    "this leader's clock may have been wrong, so it waits for %s to supply the keys with deadlines. Repair what "
+    "`health` names there, or stop that node to give those keys up"
+)
+
 
 class Replica:
     def __init__(self, env: Environment, shard: Shard, has_crashed: bool) -> None:
@@ -172,6 +177,8 @@ class Replica:
             return own
         if self.copy.expires_early:
             return DATASTORE_CLOCK
+        if self.copy.expired_ms and self._leader == self._env.me and (awaits := self._undecided(self.statuses())):
+            return AWAITS_EXPIRING_KEYS % ", ".join(awaits)
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
         others = (one for one in self._env.peers.routes if one in self.shard.members and self._is_other_log(one))
@@ -585,7 +592,8 @@ class Replica:
         elif self._clock_error_us and env.now_ms > self._leaderless_ms + env.limits.timeout_ms / 2:
             statuses = self.statuses()
             holders = best(statuses)
-            if env.me in holders and not (self._leader or any(statuses[one].can_lead for one in holders)):
+            is_known = sum(one.is_open for one in statuses.values()) >= min(self.shard.majority, len(statuses))
+            if is_known and env.me in holders and not (self._leader or any(statuses[one].can_lead for one in holders)):
                 env.irreplaceable.add(name)
 
     def _watch_clock(self) -> None:
@@ -679,7 +687,8 @@ class Replica:
             others = statuses.items() if self.copy.may_lack_keys and role.is_elected else ()
             most = Handicap.LITTLE_ROOM if self.copy.expired_ms else Handicap.NONE
             fitter = [one for one, status in others if one != me and _is_fit(status, most)]
-            role.is_leaving, role.awaits_successor = False, bool(fitter)
+            is_sure = bool(self.copy.expired_ms) and not (fitter or self._undecided(statuses))
+            role.is_leaving, role.awaits_successor = False, not is_sure
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not _can_be_replaced(role, statuses):
             return True
@@ -688,6 +697,14 @@ class Replica:
         if not role.is_leaving:  # it hands over when its followers have all that it has executed
             role.is_leaving, self._leave_ms = True, now_ms + self._env.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
+
+    def _undecided(self, statuses: dict[str, Status]) -> list[str]:
+        """Return the other replicas that cannot lead now, and may have keys that have expired early here."""
+        return [
+            one
+            for one, status in statuses.items()
+            if one != self._env.me and not status.can_lead and _may_become_fit(status, Handicap.LITTLE_ROOM)
+        ]
 
     def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
         return preference(self.shard, member, statuses[member])
@@ -804,5 +821,10 @@ def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
 
 def _is_fit(status: Status, most: Handicap) -> bool:
     """Whether a follower could take over once it has caught up, without the leader executing anything for it."""
+    return status.can_lead and _may_become_fit(status, most)
+
+
+def _may_become_fit(status: Status, most: Handicap) -> bool:
+    """A replica knows its contents only once its datastore is open."""
     needs_more = status.sync or status.unmerged or status.is_founder
-    return status.can_lead and status.contents < Contents.LOST and not needs_more and status.handicap <= most
+    return (status.contents < Contents.LOST or not status.is_open) and not needs_more and status.handicap <= most

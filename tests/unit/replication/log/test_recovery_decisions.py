@@ -408,3 +408,65 @@ def test_a_replica_writes_nothing_to_the_datastore_of_another_shard(monkeypatch)
     exchange_datastores()
     settle(world)
     assert differences(world) == []
+
+
+def step_ahead_and_back(machine):
+    machine.clock_offset_us = HOUR_US
+    machine.world.run(1)
+    expire_by_own_clock(machine)
+    machine.clock_offset_us = 0
+
+
+def test_a_leader_whose_clock_was_ahead_waits_for_datastores_that_are_loading(world):
+    a, *others = leader_first(world)
+    for machine in others:
+        machine.kill()
+        machine.stop_store()
+    step_ahead_and_back(a)
+    for machine in others:
+        machine.start()
+    world.run(6)
+    assert all(one.member in replica_of(a).trouble for one in others)
+    for machine in others:
+        machine.start_store()
+    settle(world)
+    assert [count_of(one, b"session") for one in (a, *others)] == [20] * 3
+
+
+@pytest.mark.parametrize("absence", ["stopped", "hanging", "standby"])
+@pytest.mark.parametrize("ahead_s", [0, 5])
+def test_a_leader_whose_clock_was_ahead_waits_for_the_only_other_replica(world, absence, ahead_s):
+    a, b, c = leader_first(world)
+    c.kill()
+    if absence == "stopped":
+        b.stop_store()
+    b.pause_store(absence == "hanging")
+    replica_of(b).is_resting = absence == "standby"
+    world.run(5)
+    a.clock_offset_us = HOUR_US
+    for _ in range(ahead_s):
+        world.run(1)
+        send(a, (b"INCR", b"session0"), "DC_ONE", lambda *_: None)
+    step_ahead_and_back(a)
+    world.run(6)
+    replica_of(b).is_resting = False
+    b.pause_store(False)
+    b.start_store()
+    world.run(5)
+    c.start()
+    settle(world)
+    assert [count_of(one, b"session") for one in (a, b, c)] == [20] * 3
+
+
+def test_the_wait_for_a_broken_datastore_ends_when_its_node_stops(world):
+    a, b, c = leader_first(world)
+    c.stop_store()
+    for machine in (a, b):
+        step_ahead_and_back(machine)
+    world.run(3)
+    assert any("stop that node" in replica_of(one).trouble for one in (a, b))
+    c.kill()
+    world.run(3)
+    assert ask(a, "INCR", "n", **QUORUM) == 1
+    c.start_store()
+    c.start()
