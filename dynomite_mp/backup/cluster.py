@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from dynomite_mp.backup.connection import Connection, Unavailable, is_error, open_socket
-from dynomite_mp.backup.currency import doubt_in
+from dynomite_mp.backup.currency import doubt_in, remote_doubt_in
 from dynomite_mp.backup.identity import Identity, check_configured
 from dynomite_mp.config.credentials import trusting
 from dynomite_mp.config.values import Address
@@ -119,7 +119,9 @@ class Cluster:
     def report(self, member: Member) -> Report:
         admin = self._admin(member)
         report: Report = admin_document(self._access, admin, "GET", "/backup/node")
-        if report["id"] != member.id or Identity.of_report(report, admin.address.host).differs_from(self.known_as):
+        addresses = [row["address"] for row in report["members"] if row["id"] == report["id"]]
+        is_same = report["id"] == member.id or addresses == [member.address]  # a change of its tokens changes the id
+        if not is_same or Identity.of_report(report, admin.address.host).differs_from(self.known_as):
             raise BackupError(f"the admin port of {member.address} is not known", "name it with one more --node")
         return report
 
@@ -170,6 +172,12 @@ class Cluster:
     def doubt(self, member: Member) -> str:
         """Return why the node may be missing acknowledged writes, or "". Raise BackupError if it does not say."""
         return doubt_in(admin_document(self._access, self._admin(member), "GET", "/health/cluster"))
+
+    def remote_doubt(self) -> str:
+        """Return why another datacenter may have keys that the contact node's does not, or ""."""
+        if len(self.neighbours()) == len(self.members):
+            return ""
+        return remote_doubt_in(admin_document(self._access, self._admin(self.contact), "GET", "/health/cluster"))
 
     def record_progress(self, done: int, total: int) -> None:
         admin_document(self._access, self._admin(self.contact), "POST", f"/backup/progress/{done}/{total}")

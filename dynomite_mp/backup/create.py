@@ -68,8 +68,22 @@ def objections(reports: Mapping[Member, Report | BackupError]) -> dict[Member, s
     for member in (m for m, one in answered.items() if one.get("evicted_keys") is not None):
         if any(other.datacenter == member.datacenter and other.rack != member.rack for other in keeping):
             found[member] = "its datastore evicts keys, and that of another rack does not"
+    found |= dict.fromkeys(_with_less_memory(reports), "it has evicted keys, and another rack has more memory")
     found |= {member: f"it is {report['state']}" for member, report in answered.items() if report["state"] != "NORMAL"}
     return found
+
+
+def _with_less_memory(asked: Mapping[Member, Report | BackupError]) -> Iterator[Member]:
+    """Yield the nodes that have evicted keys which a larger rack of their datacenter may still have."""
+    unknown = {(member.datacenter, member.rack) for member, one in asked.items() if not isinstance(one, dict)}
+    reports = {m: one for m, one in asked.items() if isinstance(one, dict) and (m.datacenter, m.rack) not in unknown}
+    room = Counter[tuple[str, str]]()
+    for member, report in reports.items():
+        room[member.datacenter, member.rack] += report.get("memory_limit_bytes", 0)
+    for member, report in reports.items():
+        most_bytes = max(size_bytes for (name, _), size_bytes in room.items() if name == member.datacenter)
+        if report.get("evicted_keys") and 0 < room[member.datacenter, member.rack] < most_bytes:
+            yield member
 
 
 def doubts(cluster: Cluster, members: Collection[Member]) -> dict[Member, str]:

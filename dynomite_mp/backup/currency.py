@@ -44,6 +44,16 @@ def doubt_in(health: Mapping[str, Any]) -> str:
         lags = (lag for row in remote if row["report"] for lag in row["report"]["lags"])
         if any(lag["name"] == own["datacenter"] and lag["oldest_ms"] > REMOTE_LAG_MS for lag in lags):
             return f"its datacenter is more than {REMOTE_LAG_MS // 1000} s behind {name}"
-        if all(row["health"] == "unreachable" for row in remote):  # a node that is down takes no writes
+        if all(row["health"] == "unreachable" for row in remote):
             return f"it reaches no node of the datacenter {name}"
+    return remote_doubt_in(health)
+
+
+def remote_doubt_in(health: Mapping[str, Any]) -> str:
+    """Return why another datacenter may hold writes that it cannot send, or "". A stopped node may hold some too."""
+    own = next(row["datacenter"] for row in health["nodes"] if row["address"] == health["asked"])
+    for dc in (dc for dc in health["datacenters"] if dc["name"] != own):
+        for shard in dc["shards"]:
+            if all(row["role"] == "unreachable" for row in shard["replicas"]):
+                return f"no replica of shard {shard['name']} answers in the datacenter {dc['name']}"
     return ""

@@ -127,6 +127,11 @@ class Loader:
                 " databases, so --replace would leave the keys of the others",
                 "name a node that has them all",
             )
+        if options.replaces and (why := target.cluster.remote_doubt()):
+            raise BackupError(
+                f"{why}, so --replace would leave the keys that only that datacenter has",
+                "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
+            )
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
         self.now_ms = target.cluster.now_ms

@@ -310,6 +310,11 @@ class Replay:
             owns = self._source.owns
             self._loader.follow_flush(databases, lambda *key: owns(key[1]) and self._copied.get(key, 0) < end)
         elif options.selects_all:
+            if is_flush and not options.replaces and self._target.libraries():
+                raise BackupError(
+                    f"the source ran FUNCTION FLUSH, which would delete the libraries of {self._target.cluster}",
+                    "if no client uses the cluster yet, run the command with --replace",
+                )
             if words[1].lower() in (b"delete", b"flush"):
                 self._target.call(*words)  # the library may be gone already
             self._target.load_libraries(self._source.ask(lambda server: server.libraries()))

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.backup import libraries, values
-from dynomite_mp.backup.cluster import Cluster, Member
+from dynomite_mp.backup.cluster import Cluster, Member, members_of
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
 from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.key_set import KeySet
@@ -143,6 +143,12 @@ class Target(ABC):
             except Unavailable as error:
                 self._fail_over()
                 self._wait_to_retry(since_s, error)
+
+    def _check_topology(self) -> None:
+        """A listing that asks each node misses the keys that have moved to a new one."""
+        members = members_of(self._retrying(lambda: self.cluster.report(self._member)))
+        if [one.tokens for one in members] != [one.tokens for one in self.cluster.members]:
+            raise BackupError("the topology has changed, so some keys were not listed", "run the same command again")
 
     # ---- writing
 
@@ -354,6 +360,7 @@ class RedisTarget(Target):
             for member in (one for one in self.cluster.neighbours() if one.rack == self._member.rack):
                 with self.cluster.open_client(member) as connection:
                     yield from RedisServer(connection).keys(database, pattern)
+            self._check_topology()
             return
         cursor = b""
         while cursor != b"0":
@@ -417,11 +424,14 @@ class MemcachedTarget(Target):
         return []
 
     def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
-        """The client port cannot list keys, so the datastores of one rack do."""
+        """The client port cannot list keys, so the datastores do. Each evicts separately, so one rack is not enough."""
+        members = self.cluster.members
+        current = set(members) - doubts(self.cluster, members).keys() if len(members) > 1 else set()
         with KeySet() as keys:
-            for member in self._current_rack():
+            for member in current.union(self._current_rack()):
                 with self.cluster.open_datastore(member) as connection:
                     keys.update(filter(patterns.compiled(pattern or b"*").fullmatch, Memcached(connection).keys(0)))
+            self._check_topology()
             yield from keys
 
     def _current_rack(self) -> list[Member]:

@@ -69,6 +69,8 @@ def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: 
     if planned.get("changes") and not planned.get("refusal"):
         leaving = ", ".join(row["address"] for row in planned["nodes"] if row["action"] in ("leaves", "lost"))
         keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
+        for warning in planned["warnings"]:
+            click.echo(f"warning: {warning}", err=True)
         confirm(f"remove {leaving} from {cluster_name(config)}{keys}", is_agreed=yes)
     apply_change(config, text, as_json=as_json, waits=not no_wait)
 

@@ -41,7 +41,8 @@ def compare(current: Config, new: Config) -> Verdict:
     """Compare two configurations and return the verdict, without side effects."""
     differing = [key for key in SETTINGS if getattr(current, key) != getattr(new, key)]
     if not differing:
-        return Verdict((f"{new.source}: nothing has changed",))
+        rest = " in this file; the TLS files are loaded again" if new.tls_cert_file or new.tls_ca_file else ""
+        return Verdict((f"{new.source}: nothing has changed{rest}",))
     acting = {key: getattr(new, key) for key in differing if SETTINGS[key].live}
     lines = tuple(_line(key, getattr(current, key), getattr(new, key)) for key in differing) + new.warnings
     changes = {key: _word(value) for key, value in acting.items() if SETTINGS[key].live == "workers"}

@@ -23,6 +23,7 @@ NAMES_NO_PEER: Final = (
     "if the file of %s names no other node, replace its `tokens` with `join` after the change; otherwise it serves "
     "alone if it starts with an empty disk while no other node can reach it"
 )
+EVICTS: Final = "the datastore of %s evicts keys at its memory limit, and those of other nodes do not"
 TABLE_BYTES: Final = 40  # of a key in Redis' hash table, which its figure for the data set leaves out
 NEARLY_FULL: Final = 0.9
 MIB: Final = 1 << 20
@@ -108,7 +109,8 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
         if (node.dc, node.rack) == fullest and node.address in facts
     ]
     rows, cost_bytes = [], 0
-    shortages: dict[bool, list[str]] = {True: [], False: []}  # by whether writes would fail
+    shortages: dict[bool, list[str]] = {True: [], False: []}  # by whether writes would fail, or keys be lost
+    is_cache = all(facts[node.address].evicts for node in current.nodes if node.address in facts)
     for node in sorted({**before.nodes, **after.nodes}.values(), key=lambda one: (one.dc, one.rack)):
         old, new = before.ranges_of(node.id), after.ranges_of(node.id)
         keys, size_bytes = _estimated(without(new, old), sources, space)
@@ -117,7 +119,9 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
         needs_bytes, max_bytes = (own.used_bytes + size_bytes + keys * TABLE_BYTES, own.max_bytes) if own else (0, 0)
         if own is not None and keys and 0 < max_bytes < needs_bytes / NEARLY_FULL:
             text = f"would need about {needs_bytes / MIB:.1f} MiB of memory, and may use {max_bytes / MIB:.1f} MiB"
-            shortages[needs_bytes > max_bytes and not own.evicts].append(f"{node.address} {text}")
+            shortages[needs_bytes > max_bytes and not (own.evicts and is_cache)].append(f"{node.address} {text}")
+        if own is not None and own.evicts and not is_cache and new and not old:
+            shortages[False].append(EVICTS % node.address)
         rows.append({
             "address": node.address, "datacenter": node.dc, "rack": node.rack,
             "action": action_of(wanted or current, node.id), "tokens": list(node.tokens) if new else [],

@@ -286,6 +286,11 @@ class RestService:
             return Answer.text("no such rule; count from 0 in the list of /homes\n", 404)
         if words["datacenter"] not in names:
             return Answer.text(f"no such datacenter; known are {', '.join(names)}\n", 404)
+        assert self._watch is not None
+        for shard in (await self._watch.survey.get()).shards.get(words["datacenter"], ()):
+            if all(row.role == "unreachable" for row in shard.replicas):
+                where = f"shard {shard.name} answers in {words['datacenter']}"
+                return Answer.text(f"no replica of {where}, so it cannot be a home; start its nodes first\n", 409)
         return await self._set("home", "\n".join((words["verb"], words["datacenter"], rules[words["rule"]])))
 
     async def topology(self, words: Words) -> Answer:

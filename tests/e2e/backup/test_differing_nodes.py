@@ -6,7 +6,8 @@ import signal
 
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
-from tests.kit.cluster import is_normal, running_cluster
+from tests.kit.cluster import contents, is_normal, running_cluster
+from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import at, fails, succeeds
 
@@ -79,3 +80,33 @@ def test_a_backup_names_the_databases_that_it_leaves_out(tmp_path):
         with node.store() as store:
             kit.run(store, [("SELECT", 3), ("SET", "key", 3)])
         assert "in database 3 are not" in str(succeeds("backup", "create", tmp_path, *at(node))["notes"])
+
+
+def test_a_datacenter_that_is_down_may_hold_writes(tmp_path):
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, homes=["dc1 database 1"]) as cluster:
+        near, far = cluster.nodes
+        cluster.wait_leading()
+        assert near.call("SET", "key", 1) == b"OK"
+        succeeds("backup", "create", tmp_path, *at(near))
+        far.stop()
+        assert "in the datacenter dc2" in fails("restore", tmp_path, "--replace", *at(near))
+        refusal = near.command("home", "move", "database 1", "dc2", "--conf", str(near.conf_path), timeout_s=60)
+        assert refusal.returncode and "cannot be a home" in refusal.stderr
+        assert "--allow-stale" in fails("backup", "create", tmp_path, *at(near))
+        assert succeeds("backup", "create", tmp_path, "--allow-stale", *at(near))["keys"] == 1
+
+
+def test_replace_deletes_the_items_that_the_asked_rack_has_evicted(tmp_path):
+    with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, data_store="memcache") as cluster:
+        cluster.wait_leading()
+        with Text(cluster.nodes[0].host) as client:
+            assert client.set(b"kept", b"1").startswith(b"STORED")
+            cluster.wait_equal()
+            succeeds("backup", "create", tmp_path, *at(cluster.nodes[0]))
+            assert client.set(b"later", b"1").startswith(b"STORED")
+        cluster.wait_equal()
+        follower = next(node for node in cluster.nodes if node is not cluster.leader_of(b"later"))
+        with Text(follower.runtime_dir / "datastore.sock") as store:
+            assert store.call(b"delete later").startswith(b"DELETED")
+        succeeds("restore", tmp_path, "--replace", *at(follower))
+        wait_for(lambda: [list(contents(node)) for node in cluster.nodes] == [[b"kept"]] * 2, 30, "the deletion")

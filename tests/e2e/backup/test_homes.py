@@ -20,6 +20,8 @@ def test_keys_of_an_unreachable_home_are_found_before_any_key_is_deleted(tmp_pat
                 assert any("empty hash tag" in note for note in succeeds(*restore, *extra)["notes"])
             kit.run(link, [("SET", "plain", 2), ("SELECT", 0), ("SET", "plain", 2)])
             home.stop()
+            assert "answers in the datacenter dc2" in fails(*restore)
+            restore = "restore", tmp_path / "backups", "--merge", *at(here)
             with monkeypatch.context() as patch:
                 patch.setattr(target, "PATIENCE_S", 0.5)
                 for extra in (("--database", 0), ("--match", "plain"), ("--dry-run",)):

@@ -230,6 +230,13 @@ def test_a_forgotten_import_does_not_follow_a_flush(source, empty, while_followi
     assert empty.call("MGET", "own", "text") == [b"1", b"value"]
 
 
+def test_a_forgotten_import_does_not_follow_a_flush_of_functions(source, empty, while_following):
+    store, link = source
+    while_following(lambda: (empty.call("FUNCTION", "LOAD", "REPLACE", kit.LIBRARY), link.call("FUNCTION", "FLUSH")))
+    assert "FUNCTION FLUSH" in fails("import", url_of(store), "--until-idle", 0, *at(empty))
+    assert len(empty.call("FUNCTION", "LIST")) == 1
+
+
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_writes_of_a_replica_reach_their_database(source, empty, while_following, is_interrupted):
     """A replica passes on its primary's stream, which has no SELECT after the snapshot."""

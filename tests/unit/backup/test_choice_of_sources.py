@@ -50,6 +50,16 @@ def test_a_node_that_may_be_missing_writes_is_no_source():
     assert objections(reports).keys() == {late, dirty, resuming, remote}
 
 
+def test_a_small_rack_that_has_evicted_keys_is_no_source():
+    def report(limit_bytes, evicted):
+        return {"state": "NORMAL", "backlog": [], "memory_limit_bytes": limit_bytes, "evicted_keys": evicted}
+
+    reports = {member("large", 0): report(32, 5), member("large", 9): report(32, 5), member("equal", 0): report(64, 5)}
+    reports |= {member("small", 0): report(8, 5), member("unfilled", 0): report(8, 0)}
+    reports |= {member("half", 0): report(32, 5), member("half", 9): BackupError("it cannot be reached")}
+    assert objections(reports).keys() == {member("small", 0)}
+
+
 @pytest.mark.parametrize(("stale", "listed"), [((), "r0"), (("r0",), "r1"), (("r0", "r1"), "r0")])
 def test_the_keys_of_memcached_are_listed_at_a_current_rack(stale, listed):
     members = [member("r0", 0), member("r1", 0), member("r1", 9)]

@@ -120,6 +120,16 @@ def test_a_plan_shows_that_the_remaining_node_has_too_little_memory(max_mib, evi
     assert (text in " ".join(plan["warnings"])) == (outcome == "warning")
 
 
+@pytest.mark.parametrize(("max_mib", "is_refused"), [(50, True), (500, False)])
+def test_keys_that_were_safe_from_eviction_must_fit_into_a_new_node_that_evicts(max_mib, is_refused):
+    current = ClusterMap(1, 1, 0, even(1, 2))
+    facts = facts_of(current, max_bytes=max_mib << 20, evicts=True)
+    facts |= {node.address: facts[node.address]._replace(size_bytes=100 << 20) for node in current.nodes}
+    wanted = review.reviewed(current, Changes(add=("new:1",), remove=("n0.1:1",)), facts, (), SPACE, 7)
+    plan = review.described(current, wanted, facts, SPACE)
+    assert ("new:1 would need" in plan["refusal"]) == is_refused and review.EVICTS % "new:1" in plan["warnings"]
+
+
 @pytest.mark.parametrize(("racks", "warns"), [(1, True), (2, False)])
 def test_a_plan_asks_to_name_a_peer_in_the_file_of_a_single_node(racks, warns):
     current = ClusterMap(1, 1, 0, even(racks, 1))
