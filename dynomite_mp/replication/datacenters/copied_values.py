@@ -1,6 +1,8 @@
 """What a shard does with a whole value from a catch-up.
 
     the value has no write that the key lacks            it is ignored
+    the source has skipped a write, has asked for its    it is ignored, and the source gets the key's value
+      result, and names no write that the key lacks
     the key has no write that the value lacks            the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
@@ -58,8 +60,10 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
     is_wanted, seen = bool(theirs.wish), joined(page.values.seen, theirs.contains)
+    is_stale = is_wanted and page.mode is Mode.MERGES and _has_skipped_writes(theirs, floor, ours, window)
     theirs.contains, theirs.wish = seen, 0
-    theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
+    if not is_stale:
+        theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:
         return Verdict(True, theirs, publishes=is_wanted)
     news, new_value = theirs.unseen(mine), theirs.unseen_value(mine)
@@ -85,3 +89,11 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
     return Verdict(max((mark.clock for mark in news), default=0) > latest, kept, publishes=True)
+
+
+def _has_skipped_writes(theirs: Marks, floor: Seen, ours: Marks, window: KeyWindow) -> bool:
+    """A shard that cannot repeat a write, such as RENAME, asks for its result. Until that arrives, the shard's vector
+    claims the write, and only the key's marks show that the value lacks it."""
+    applied = joined(joined(floor, theirs.contains), {origin: mark.number for origin, mark in theirs.writes.items()})
+    is_unrepeated = any(item.write[0] == RELOAD for item in window.unseen(0, applied))
+    return is_unrepeated or not theirs.writes or bool(ours.unseen(applied))

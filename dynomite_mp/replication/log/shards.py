@@ -54,6 +54,11 @@ def has_generation(member: str) -> bool:
     return found is not None and "." in found[0]
 
 
+def is_configured(shard: str) -> bool:
+    """Whether a shard of this name comes from the seeds, and not from a change of the topology."""
+    return "." not in shard
+
+
 def datacenter_of(member: str) -> str:
     return place_in(member)[0]
 

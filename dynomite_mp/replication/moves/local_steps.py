@@ -26,6 +26,7 @@ from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Repor
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import is_configured
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
@@ -372,7 +373,10 @@ class LocalSteps:
         ranges = without(self._store.stored.held, layout.ranges_of(me))
         if self._cleaning is None:
             self._cleaning = self._host.datastore(NAME, ranges), 0
-            yield from self._cleaning[0].open()
+            record = yield from self._cleaning[0].open()
+            if record is not None and self._replicas and self._has_new_data_dir(cluster_map):
+                self._cleaning, self._replicas[0].copy.may_be_outdated = None, True
+                return
         store, cursor = self._cleaning
         if ranges:
             cursor, self._trouble = (yield from delete_keys(store, cursor, cluster_map.rate)), ""
@@ -388,6 +392,11 @@ class LocalSteps:
         self._cleaning = None
         if self._store.save(replace(self._store.stored, held=(), has_leftovers=False)):
             log.info("this node has deleted the keys and logs that it no longer needs")
+
+    def _has_new_data_dir(self, cluster_map: ClusterMap) -> bool:
+        """It has left the shards of its file without a switch, so `held` does not name its datastore's leftovers."""
+        stored = self._store.stored
+        return not stored.held and any(map(is_configured, self.former_shards(cluster_map, stored.id)))
 
     def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
         """Those that have files at this node and are not in that map."""

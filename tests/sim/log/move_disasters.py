@@ -177,12 +177,12 @@ class MovingDisaster(Disaster):
         return list(world.machines.values())
 
     def _operate(self):
-        """Take the first choice that `recover` offers."""
+        """Take the first choice that `recover` offers. Clients write in dc1, so other datacenters give way to it."""
         if any(status_of(one.mover)["last_copies"] for one in self.world.machines.values() if one.mover):
             self.note("the operator accepts the loss")
             for machine in self.world.machines.values():
                 self.order(machine, lambda replica: replica.accept_loss())
-        for machine in self.world.machines.values():
+        for machine in sorted(self.world.machines.values(), key=lambda one: one.datacenter == "dc1"):
             for replica in machine.node.replicas.values() if machine.node else ():
                 if "FLUSHALL" in replica.trouble and machine in self._unmapped:  # nothing shows whose keys they are
                     self.note("the operator empties", machine.member)
@@ -191,9 +191,10 @@ class MovingDisaster(Disaster):
                     self.switch_on(machine)
                     return
                 if (stuck := replica.remote_diagnosis()) and stuck.choices[-1].leader:
-                    self.note("the operator chooses", stuck.choices[-1], "because", stuck.reason)
+                    choice = next((one for one in stuck.choices if one.leader.endswith("@dc1")), stuck.choices[-1])
+                    self.note("the operator chooses", choice, "because", stuck.reason)
                     self._has_chosen_leader = True
-                    machine.happen(machine.life, machine.node.decide, Decide((), stuck.choices[-1].leader, False))
+                    machine.happen(machine.life, machine.node.decide, Decide((), choice.leader, False))
                     return
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])

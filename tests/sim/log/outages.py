@@ -26,7 +26,7 @@ from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import Record
 from dynomite_mp.workers.io.log.report import recovery_rows
-from tests.kit.operations import Outcome
+from tests.kit.operations import Outcome, Transaction
 
 from . import runs
 from .datacenters import REMOTE_FAULTS, WRITES, datacenter_of, differ
@@ -62,6 +62,9 @@ def _changed(key, rng, unique):
         return (b"INCRBY", key.name, b"%d" % unique), b"%d" % (int(value or 0) + unique)
     if kind == b"l":
         return (b"RPUSH", key.name, b"%d" % unique), [*(value or ()), b"%d" % unique]
+    if unique % 2:  # another datacenter cannot always repeat a write of several keys
+        source = b"{%b}new" % key.name
+        return Transaction(((b"SET", source, b"%d" % unique), (b"RENAME", source, key.name))), b"%d" % unique
     return (b"SET", key.name, b"%d" % unique), b"%d" % unique
 
 
@@ -126,6 +129,7 @@ FAULTS = {
     **{name: _plain(name) for name in ("kill", "term", "pause", "store_kill", "partition", "stall", "disk_full")},
     **{name: _plain(name) for name in ("datacenter", "two_datacenters")},
     **{name: _damaged(name) for name in ("new_disk", "empty_datastore", "older_datastore", "power", "flipped_entry")},
+    "lost_logs": _damaged("new_data_dir", is_datacenter=True),
     "outage": _outage,
     "replaced": _damaged("new_disk", is_datacenter=True),
     "restored": _damaged("older_machine", is_datacenter=True),

@@ -221,3 +221,17 @@ def test_datacenters_with_different_values_end_equal_when_they_first_meet():
     world.start()
     settled(world)
     assert all(stored(next(iter(world.machines.values())), key) for key in ("both", "dc1", "dc2", "dc3"))
+
+
+def test_a_rename_survives_the_return_of_a_datacenter_that_has_lost_its_log():
+    """That datacenter cannot repeat the RENAME, so its values are stale while the other one copies them."""
+    world, one, other = datacenters()
+    write(one, "SET {k}old v", "SET filler v")
+    settled(world)
+    other.kill()
+    other.disks = {}
+    write(one, "RENAME {k}old {k}new")
+    other.start()
+    world.run(3)
+    settled(world)
+    assert [stored(side, key) for side in (one, other) for key in ("{k}old", "{k}new")] == [None, b"v"] * 2

@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import status_of
 from dynomite_mp.replication.moves.transfer import Transfer
 from tests.sim.log import runs
@@ -124,3 +125,16 @@ def test_a_machine_that_is_restored_from_before_a_switch_is_synced():
     world.run(1)
     finish(world)
     assert world.misplaced() == []
+
+
+def test_a_node_that_loses_its_data_dir_at_the_switch_deletes_the_keys_that_it_has_given_away():
+    world = filled()
+    machine = world.members[1]
+    world.change(add=[("dc1", "r1")], rate=0)
+    assert world.run(20, lambda: machine.stored.awaits_others, every_us=0)
+    machine.kill()
+    machine.disks, machine.stored = {}, Stored()
+    machine.start()
+    assert world.run(60, world.is_settled), described(world)
+    assert world.misplaced() == []
+    assert [len(keys) for keys in world.contents(None).values()] == [KEYS] * 3
