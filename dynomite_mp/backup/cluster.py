@@ -67,6 +67,18 @@ class Member:
     tokens: tuple[int, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class DatastoreFacts:
+    """What the checks of a transfer know about one node's datastore. An earlier release tells less."""
+
+    ids: Sequence[str] = ()
+    has_foreign_keys: bool = False
+    databases: int = 0
+    limit_bytes: int = 0
+    evicted_keys: int | None = None
+    """None if it does not evict."""
+
+
 class Cluster:
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -137,6 +149,36 @@ class Cluster:
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
             return dict(zip(members or self.members, pool.map(ask, members or self.members), strict=True))
 
+    def datastores(self, members: Sequence[Member] = ()) -> dict[Member, DatastoreFacts]:
+        """Describe the datastores of these nodes, or else of all. The facts of a node that is down are empty.
+
+        An admin port is on loopback by default. So a node asks those nodes that this command cannot reach.
+        """
+        reports = self.reports(members)
+        relayed: dict[str, Report | None] = {}
+        reached = [member for member, one in reports.items() if isinstance(one, dict)]
+        if len(reached) < len(reports):
+            relay = self.contact if self.contact in reached or not reached else reached[0]
+            health = admin_document(self._access, self._admin(relay), "GET", "/health/cluster")
+            relayed = {row["address"]: row["report"] for row in health["nodes"]}
+        return {
+            member: _reported_facts(one) if isinstance(one, dict) else self._relayed_facts(relayed.get(member.address))
+            for member, one in reports.items()
+        }
+
+    def _relayed_facts(self, report: Report | None) -> DatastoreFacts:
+        """Read a node's part of /health/cluster."""
+        if not (report and (usage := report["datastore"])):
+            return DatastoreFacts()
+        may_use_disk = self.is_memcached and not self.settings.get("memory_limit_bytes")  # by extstore
+        return DatastoreFacts(
+            usage.get("ids", ()),
+            report.get("has_foreign_keys", False),
+            1 if self.is_memcached else int(dict(report.get("settings", ())).get("databases", 0)),
+            0 if may_use_disk else usage["max_bytes"],
+            usage["evicted_keys"] if usage["evicts"] else None,
+        )
+
     def now_ms(self) -> int:
         """Return the time by the median clock of this datacenter's nodes. It is late by the time of one answer."""
         if self._clock_offset_ms is None:
@@ -158,9 +200,8 @@ class Cluster:
         return int(report["wall_ms"]) - _monotonic_ms()
 
     def evictions(self) -> dict[Member, int]:
-        """Return how many keys each datastore has evicted, or nothing if the contact node's never evicts."""
-        reports = self.reports() if self.settings.get("evicted_keys") is not None else {}
-        return {member: one.get("evicted_keys") or 0 for member, one in reports.items() if isinstance(one, dict)}
+        """Return how many keys each datastore that evicts has evicted."""
+        return {member: one.evicted_keys for member, one in self.datastores().items() if one.evicted_keys is not None}
 
     def homed_prefixes(self) -> list[bytes]:
         """Return the prefixes of the rules of `homes`, in their order."""
@@ -229,6 +270,16 @@ class Cluster:
         return Destination(
             Address(member.host, member.stats_port), self._access.context if uses_tls else None, member.host
         )
+
+
+def _reported_facts(report: Report) -> DatastoreFacts:
+    return DatastoreFacts(
+        report.get("datastore_ids", ()),
+        report.get("has_foreign_keys", False),
+        report["databases"],
+        report.get("memory_limit_bytes", 0),
+        report.get("evicted_keys"),
+    )
 
 
 def _monotonic_ms() -> int:

@@ -59,9 +59,9 @@ class Importer:
         self._target = loader.target
         self._endpoint, self._loader, self._cut_over = endpoint, loader, cut_over
         self._options, self._progress = loader.options, loader.progress
-        reports = [one for one in self._target.cluster.reports().values() if isinstance(one, dict)]
+        self._datastores = self._target.cluster.datastores()
         # The cluster writes nothing to a datastore with foreign keys, and an import is the way to keep those keys.
-        used = (report.get("datastore_ids", ()) for report in reports if not report.get("has_foreign_keys"))
+        used = (one.ids for one in self._datastores.values() if not one.has_foreign_keys)
         self._own_ids = self._target.datastore_ids.union(*used)
         self._sources = find_sources(replace(endpoint, check=self._refuse_the_target), self._progress)
 
@@ -76,6 +76,20 @@ class Importer:
                 "name the old server by its own address",
             )
 
+    def _refuse_unknown_datastores(self) -> None:
+        """A node that is down cannot name its datastore, whose stale keys must not overwrite the cluster's."""
+        unknown = [member.address for member, one in self._datastores.items() if not one.ids]
+        if not (unknown and (self._options.replaces or self._options.merges) and self._loader.first_key()):
+            return
+        known_ids = {name for one in self._datastores.values() for name in one.ids}
+        for source in self._sources:
+            if known_ids.isdisjoint(source.ask(RedisServer.run_ids)) and source.ask(RedisServer.has_position):
+                raise BackupError(
+                    f"{source.server.connection.name} is the datastore of a node, and may be that of {unknown[0]},"
+                    " which does not report its datastore",
+                    "start that node; if you do want these keys, import an RDB file of the source",
+                )
+
     def run(self) -> Outcome:
         try:
             sizes = [source.ask(RedisServer.sizes) for source in self._sources]
@@ -84,6 +98,7 @@ class Importer:
             self._compare_clocks()
             if self._options.writes or not self._options.verifies:
                 self._refuse_stale_sources()
+                self._refuse_unknown_datastores()
             if self._options.writes:
                 self._import(identity)
             elif not self._options.verifies:

@@ -76,9 +76,8 @@ class Rehearsal:
     def check_memory(self) -> None:
         """Refuse keys that cannot fit into some rack whose datastores all have a limit."""
         racks: dict[str, list[int]] = {}
-        for member, report in self._target.cluster.reports().items():
-            limit_bytes = report.get("memory_limit_bytes", 0) if isinstance(report, dict) else 0
-            racks.setdefault(f"{member.datacenter}/{member.rack}", []).append(limit_bytes)
+        for member, datastore in self._target.cluster.datastores().items():
+            racks.setdefault(f"{member.datacenter}/{member.rack}", []).append(datastore.limit_bytes)
         for rack, limits in racks.items():
             if all(limits) and sum(limits) < self._size_bytes:
                 raise BackupError(

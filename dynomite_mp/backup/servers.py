@@ -14,6 +14,7 @@ from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_err
 from dynomite_mp.backup.rdb_file import Batch, is_reserved, packed_string, sealed, version_of
 from dynomite_mp.datastore.memcached import delayed_flush
 from dynomite_mp.errors import BackupError, Fate
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache import items
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
@@ -115,6 +116,14 @@ class RedisServer:
         while cursor != b"0":
             cursor, keys = self.page(database, cursor or b"0", pattern)
             yield from keys
+
+    def has_position(self) -> bool:
+        """Return whether a node has stored the position of a replication log here. This may scan all keys."""
+        cursor, keys = b"", list[bytes]()
+        while cursor != b"0" and not keys:
+            scan = "SCAN", cursor or b"0", "COUNT", SCAN_KEYS, "MATCH", RESERVED + b"*"
+            _, (cursor, keys) = self.ask([("SELECT", 0), scan])
+        return bool(keys)
 
     def fetch(self, database: int, keys: Sequence[bytes], clock: Clock) -> Batch:
         return self._entries(database, keys, self.ask([("SELECT", database), *self._reads(keys)])[1:], clock)

@@ -71,7 +71,8 @@ class Target(ABC):
         reports = [one for one in cluster.reports(cluster.neighbours()).values() if isinstance(one, dict)]
         self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
         """Of an argument. Any node of the datacenter may get the writes."""
-        self.most_databases: int = max(one["databases"] for one in (cluster.settings, *reports))
+        datastores = cluster.datastores(cluster.neighbours()).values()
+        self.most_databases: int = max(self.databases, *(one.databases for one in datastores))
         has_local_keys = cluster.settings["has_local_tags"] and len(cluster.members) > 1
         self._local_tag: bytes = cluster.settings["hash_tag"].encode("latin-1") if has_local_keys else b""
         self._members = itertools.cycle(cluster.neighbours())

@@ -39,6 +39,9 @@ class Dialect(Protocol):
     def serving(self, databases: int, /) -> "Dialect":
         """Return the dialect for this many databases. Their keys are named as in protocol.key_names."""
 
+    def database_of(self, name: bytes, /) -> int:
+        """Return the database of a key that `page` has named."""
+
     def directly(self, asked: Requests) -> Question[list[Any]]:
         """Run requests in the form that nodes use on a direct connection to the datastore."""
 

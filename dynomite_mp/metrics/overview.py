@@ -18,7 +18,7 @@ LISTED: Final = 15
 ABSENCES: Final = {"node_down": "down", "node_unreachable": "unreachable"}
 SHOWN_FIELDS: Final = (
     "version", "state", "started_at_s", "wall_ms", "datastore", "disk_free_bytes", "lags", "requests", "errors",
-    "latency", "repair", "backup_progress", "last_backup_s", "executed",
+    "latency", "repair", "backup_progress", "last_backup_s", "executed", "settings", "has_foreign_keys",
 )  # fmt: skip
 
 

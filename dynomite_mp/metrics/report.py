@@ -115,6 +115,8 @@ class NodeReport:
     """The name and the value of each setting that nodes should share."""
     shortcoming: str = ""
     """What the datastore does not allow, although replication needs it."""
+    has_foreign_keys: bool = False
+    """The node writes nothing to its datastore, because the keys there are not the cluster's."""
 
     @property
     def is_stopping(self) -> bool:

@@ -13,8 +13,10 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
+from dynomite_mp.backup.connection import Unavailable, open_socket
 from dynomite_mp.cli import commands
 from tests.kit import rdb_values
+from tests.kit.admin_port import get
 from tests.kit.load.bare_store import die_with_parent
 from tests.kit.nodes import PRODUCT, REPO, STATS_PORT, Resp, wait_for
 
@@ -25,6 +27,21 @@ def at(node):
 
 def url_of(store):
     return f"redis://{store.host}:{store.port}"
+
+
+def hide_admin_port(monkeypatch, hidden, contact):
+    """Keep the commands of this process from a node's admin port, as if it were on another machine's loopback."""
+
+    def open_other(name, destination):
+        if destination.address.host == hidden.host:
+            raise Unavailable(f"{name} refuses the connection")
+        return open_socket(name, destination)
+
+    def has_all_reports():
+        return all(row["report"] for row in json.loads(get(contact, "/health/cluster")[1])["nodes"])
+
+    wait_for(has_all_reports, 30, "the reports of all nodes")
+    monkeypatch.setattr("dynomite_mp.backup.cluster.open_socket", open_other)
 
 
 def use_server(binary, nodes):

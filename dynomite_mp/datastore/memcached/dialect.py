@@ -89,6 +89,9 @@ class Memcache:
     def serving(self, _databases: int) -> Self:
         return self
 
+    def database_of(self, _name: bytes) -> int:
+        return 0
+
     def directly(self, asked: Requests) -> Question[list[Any]]:
         return (yield asked._replace(payloads=[text_of(one) for one in asked.payloads]))
 

@@ -42,7 +42,7 @@ from dynomite_mp.datastore.redis.joined_values import JOINED, joined
 from dynomite_mp.datastore.redis.script_journal import record_in
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.element_cursors import MARK_BITS, RESTART, mark_of
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import Error, encode_reply
@@ -91,6 +91,9 @@ class Redis:
 
     def serving(self, databases: int) -> "Redis":
         return Redis(databases)
+
+    def database_of(self, name: bytes) -> int:
+        return unaddressed(request("TYPE", name))[0]
 
     def directly(self, asked: Requests) -> Asked:
         return directly(asked)

@@ -1,5 +1,6 @@
 """Checks a change against the facts that the nodes have reported, and describes what it would move."""
 
+import functools
 import zlib
 from collections.abc import Collection, Mapping
 from typing import Any, Final
@@ -57,6 +58,7 @@ def reviewed(
     for name in sorted(set(homes) - {node.dc for node in target}):
         raise TopologyError(f"datacenter {name} is a home", "move the home first, with dynomite-mp home")
     check_copies(current, lost, target)
+    _check_eviction(current.layout, layout_of(target, 0), facts)
     return current.begun(target, [node.id for node in lost], changes.rate, nonce)
 
 
@@ -66,6 +68,22 @@ def _check_datastores(facts: Mapping[str, Facts]) -> None:
     for address, own in facts.items():
         if own.datastore_ids and (other := users.setdefault(tuple(own.datastore_ids), address)) != address:
             raise TopologyError(f"{other} and {address} share one datastore", "give each its own under `servers`")
+
+
+def _check_eviction(before: Layout, after: Layout, facts: Mapping[str, Facts]) -> None:
+    """Refuse to delete the last whole copy of keys if a datastore that evicts would keep or supply them instead."""
+    nodes = [node for node in before.nodes.values() if node.address in facts]
+    evicting = [node for node in nodes if facts[node.address].evicts and facts[node.address].max_bytes]
+    whole = [node for node in nodes if node not in evicting and facts[node.address].used_bytes]  # 0.3.0 tells nothing
+    kept = [common(before.ranges_of(node.id), after.ranges_of(node.id)) for node in whole]
+    for node in whole if evicting else ():
+        deleted = functools.reduce(without, kept, before.ranges_of(node.id))
+        for other in evicting:
+            if (other.dc == node.dc or node.dc not in after.shards) and common(deleted, before.ranges_of(other.id)):
+                raise TopologyError(
+                    f"{node.address} would delete the last copies of the keys that {other.address} has evicted",
+                    "first remove the racks that evict; to give up those keys, turn eviction on at all nodes",
+                )
 
 
 def _check_node(

@@ -106,6 +106,11 @@ def _open_listeners(config: Config) -> list[Address]:
     return [address for address in listeners if address.path is None]
 
 
+def has_foreign_keys(view: ClusterView, figures: NodeMetrics) -> bool:
+    troubles = {row.trouble for row in figures.cluster.replicas if row.address == view.topology.local.address}
+    return troubles == {HAS_FOREIGN_KEYS} or bool(figures.total("datastore_refused"))
+
+
 def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
     return (address.host, address.port, address.path) if address else None
 
@@ -124,16 +129,14 @@ class BackupService:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: node_id(node) for node in nodes}
-        own = [row for row in figures.cluster.replicas if row.address == view.topology.local.address]
         may_use_disk = config.data_store is not DataStore.REDIS and config.datastore is not None  # memcached's extstore
         syncs = figures.total("log_full_syncs")
-        has_foreign_keys = bool(own) and all(row.trouble == HAS_FOREIGN_KEYS for row in own)
         return {
             "id": next(node_id(node) for node in nodes if node.is_local),
             "state": node_state(figures).name,
             "last_sync": f"{figures.identity.started_at_s}-{syncs}" if syncs else "",  # each full sync has another
             "is_outside": bool(figures.total("outside_cluster")),
-            "has_foreign_keys": has_foreign_keys or bool(figures.total("datastore_refused")),
+            "has_foreign_keys": has_foreign_keys(view, figures),
             "cluster_name": SECURITY.identity.names[0],  # a reload may have changed it
             "cluster_names": SECURITY.identity.names,
             "seeds": config.seed_addresses,

@@ -22,7 +22,7 @@ from dynomite_mp.metrics.history import History, history_document
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
-from dynomite_mp.workers.admin.backup_service import BackupService
+from dynomite_mp.workers.admin.backup_service import BackupService, has_foreign_keys
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
@@ -81,6 +81,7 @@ class ClusterWatch:
             keys=keys,
             settings=tuple(self._shared_settings(usage).items()),
             shortcoming=self.datastore.shortcoming,
+            has_foreign_keys=has_foreign_keys(self._source.view, self._source.figures()),
         )
 
     def _shared_settings(self, usage: Usage | None) -> dict[str, str]:

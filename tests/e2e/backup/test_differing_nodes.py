@@ -1,6 +1,7 @@
 """Nodes whose files differ by mistake, or half way through a change, lose no keys and disturb no other client."""
 
 import json
+import os
 import shutil
 import signal
 
@@ -9,7 +10,7 @@ from tests.kit.admin_port import get
 from tests.kit.cluster import contents, is_normal, running_cluster
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
-from tests.kit.transfers import at, fails, succeeds
+from tests.kit.transfers import at, fails, hide_admin_port, succeeds, url_of
 
 LIMIT = 4096
 
@@ -110,3 +111,31 @@ def test_replace_deletes_the_items_that_the_asked_rack_has_evicted(tmp_path):
             assert store.call(b"delete later").startswith(b"DELETED")
         succeeds("restore", tmp_path, "--replace", *at(follower))
         wait_for(lambda: [list(contents(node)) for node in cluster.nodes] == [[b"kept"]] * 2, 30, "the deletion")
+
+
+def test_a_repair_leaves_a_database_alone_that_only_one_node_serves():
+    layout = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}
+    with running_cluster(layout, prepare=lambda nodes: [one.conf.update(databases=1) for one in nodes[:2]]) as cluster:
+        cluster.wait_leading()
+        narrow, _, whole = cluster.nodes
+        assert narrow.call("SET", "key", 1) == b"OK"
+        cluster.wait_equal()
+        with whole.store() as store:
+            kit.run(store, [("SELECT", 3), ("SET", "of another application", 3)])
+            for node in (whole, narrow):
+                assert " 0 differed" in node.command("repair", "--conf", str(node.conf_path), timeout_s=60).stdout
+            assert store.call("DBSIZE") == 1
+
+
+def test_a_node_whose_admin_port_is_unreachable_is_checked_too(monkeypatch):
+    with running_cluster({"dc1": {"r1": "oo"}}, datastore_maxmemory_bytes=4 << 20) as cluster:
+        near, far = cluster.nodes
+        keys = [cluster.key_of(node) for node in cluster.nodes]
+        assert [near.call("SET", key, 1) for key in keys] == [b"OK"] * 2
+        hide_admin_port(monkeypatch, far, near)
+        own = f"unix://{far.runtime_dir}/datastore.sock"
+        assert "imported into itself" in fails("import", own, "--replace", "--until-idle", 0, *at(near))
+        with kit.server() as store, kit.connect(store) as link:
+            kit.run(link, [("SET", n, os.urandom(1 << 16)) for n in range(160)])
+            assert "need at least 10 MiB" in fails("import", url_of(store), "--replace", "--dry-run", *at(near))
+        assert near.call("MGET", *keys) == [b"1"] * 2

@@ -29,7 +29,7 @@ from tests.kit.cluster import LAYOUTS, contents, lead_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.load.bare_store import Child, free_port, wait_for_ping
 from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
-from tests.kit.transfers import Command, at, fails, succeeds, url_of
+from tests.kit.transfers import Command, at, fails, hide_admin_port, succeeds, url_of
 
 KEYS = 300
 LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -379,7 +379,7 @@ def test_a_replica_without_its_primary_replaces_no_keys(world, unchanged, how):
         assert "not connected to its primary" in fails(*words)
 
 
-def test_foreign_keys_are_imported_from_the_datastore_of_a_node():
+def test_only_foreign_keys_are_imported_from_the_datastore_of_a_node(monkeypatch):
     """The node keeps its data_dir, as after a typing error in `servers`."""
     with running_cluster(LAYOUTS["1x3"]) as cluster, kit.server() as store, kit.connect(store) as link:
         cluster.wait_leading()
@@ -395,5 +395,14 @@ def test_foreign_keys_are_imported_from_the_datastore_of_a_node():
         wait_for(lambda: "not from this cluster" in get(moved, "/status")[1], 30, "the foreign keys")
         succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(node))
         assert node.call("MGET", "own", "foreign") == [b"1", b"1"]
+        hide_admin_port(monkeypatch, moved, node)
+        succeeds("import", url_of(store), "--merge", "--dry-run", *at(node))
         link.call("FLUSHALL")
         wait_for(lambda: link.call("MGET", "own", "foreign") == [b"1", b"1"], 60, "the full sync")
+        wait_for(lambda: link.call("DBSIZE") > 2, 30, "the stored position")
+        moved.stop()
+        wait_for(lambda: node.call("SET", "later", 1) == b"OK", 30, "a leader")
+        assert "is the datastore of a node" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
+        assert node.call("GET", "later") == b"1"
+        kit.run(link, [("FLUSHALL",), ("SET", "plain", 1)])
+        succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(node))

@@ -8,7 +8,9 @@
 
 Not here: when to repair, and with which peers (rounds.py).
 
-Invariant: a peer that cannot be compared is left out, and the repair continues with the others.
+Invariants:
+- A peer that cannot be compared is left out, and the repair continues with the others.
+- Two nodes compare only the databases that both serve. The others may hold the keys of another application.
 """
 
 import asyncio
@@ -56,6 +58,7 @@ class Comparison:
         self._rate = rate
         self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, lacking=lacking)
         self._compared = [peer.address for peer in peers] if compared is None else list(compared)
+        self._databases: dict[str, int] = {}  # by peer: how many both nodes serve
         self.found = self._keys.found
         self.found.peers = len(self._compared)
 
@@ -112,6 +115,7 @@ class Comparison:
         for address, asked in roots.items():
             answer = await self._keys.attempt(address, asked)
             if answer is not None:
+                self._databases[address] = min([self._trees.databases, *answer[2:3]])  # 0.3.0 does not tell its number
                 self.found.keys_compared += max(grown[address].keys, answer[1])
                 leaves = await self._keys.attempt(address, self._descend(address, grown[address], answer[0]))
                 if leaves:
@@ -153,7 +157,8 @@ class Comparison:
         for address, asked in theirs.items():
             held = await self._keys.attempt(address, asked)
             if held is not None:
-                suspects |= set(differing_keys(ours[address], held))
+                keys = differing_keys(ours[address], held)
+                suspects.update(key for key in keys if self._trees.database_of(key) < self._databases[address])
         return sorted(suspects)
 
     async def _rows(self, address: str, leaves: list[int]) -> dict[bytes, KeyState]:

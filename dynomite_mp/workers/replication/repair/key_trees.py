@@ -1,6 +1,6 @@
 """Builds Merkle trees over the keys of the local datastore, for this node's repairs and, as verbs, for other nodes.
 
-    another node --call digest(tree, ranges)-------> one scan of all keys: a HashTree    <-- root, number of keys
+    another node --call digest(tree, ranges)-------> one scan of all keys: a HashTree    <-- root, keys, databases
                  --call digest_nodes(tree, ...)----> its nodes, level by level
                  --call keys_of_bucket(tree, ...)--> one more scan: keys, digests and expiries in the leaves that differ
                  --call key_states(keys)-----------> the same for single keys; earlier releases also ask `key_looks`
@@ -66,7 +66,10 @@ class KeyTrees:
         connect: Callable[[], StoreClient],
         token_of: Callable[[bytes], int],
         is_whole: Callable[[bytes], bool] = lambda _identity: True,
+        databases: int = 1,
+        database_of: Callable[[bytes], int] = lambda _key: 0,
     ) -> None:
+        self.databases, self.database_of = databases, database_of
         self._connect = connect
         self._token_of = token_of
         self._is_whole = is_whole
@@ -174,7 +177,7 @@ class KeyTrees:
         self._known[tree] = KnownTree(ranges, grown, rate)
         while len(self._known) > TREES_MAX:
             self._known.pop(next(iter(self._known)))
-        return [grown.root, grown.keys]
+        return [grown.root, grown.keys, self.databases]
 
     async def digest_nodes(self, tree: str, level: int, places: Sequence[int]) -> list[int]:
         return self._tree(tree).tree.children(level, places)

@@ -41,7 +41,10 @@ class Repairs:
         self._calls = calls
         self._copy = copy
         self._topology: Topology | None = None
-        self._trees = KeyTrees(lambda: StoreClient(context.datastore, context.dialect), self._token_of, is_whole)
+        self._trees = KeyTrees(
+            lambda: StoreClient(context.datastore, context.dialect), self._token_of, is_whole, config.databases,
+            context.dialect.database_of,
+        )  # fmt: skip
         self._trees.lagging = lagging
         calls.handlers.update(self._trees.verbs())
         settings = RepairSettings(config.anti_entropy_interval_ms, config.repair_rate)

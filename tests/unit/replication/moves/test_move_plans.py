@@ -130,6 +130,29 @@ def test_keys_that_were_safe_from_eviction_must_fit_into_a_new_node_that_evicts(
     assert ("new:1 would need" in plan["refusal"]) == is_refused and review.EVICTS % "new:1" in plan["warnings"]
 
 
+@pytest.mark.parametrize(
+    ("racks", "evicting", "changes", "is_refused"),
+    [
+        (2, ["n1.0:1"], Changes(remove=("n0.0:1",)), True),
+        (2, ["n1.0:1"], Changes(add=("new:1",)), True),
+        (2, ["n1.0:1"], Changes(remove=("n1.0:1",)), False),
+        (3, ["n1.0:1"], Changes(remove=("n0.0:1",)), False),
+        (2, ["n0.0:1", "n1.0:1"], Changes(remove=("n0.0:1",)), False),
+    ],
+)
+def test_a_rack_that_evicts_does_not_replace_the_last_whole_copy(racks, evicting, changes, is_refused):
+    current = ClusterMap(1, 1, 0, even(racks, 1))
+    facts = {
+        address: one._replace(used_bytes=1 << 20, max_bytes=4 << 20, evicts=address in evicting)
+        for address, one in facts_of(current).items()
+    }
+    if is_refused:
+        with pytest.raises(TopologyError, match="would delete the last copies"):
+            review.reviewed(current, changes, facts, (), SPACE, 7)
+    else:
+        assert review.reviewed(current, changes, facts, (), SPACE, 7)
+
+
 @pytest.mark.parametrize(("racks", "warns"), [(1, True), (2, False)])
 def test_a_plan_asks_to_name_a_peer_in_the_file_of_a_single_node(racks, warns):
     current = ClusterMap(1, 1, 0, even(racks, 1))

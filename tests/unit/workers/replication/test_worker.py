@@ -45,7 +45,7 @@ def test_it_reads_the_datastore_that_the_configuration_names(tmp_path: Path) -> 
         await worker.start()
         try:
             ask = worker.calls.handlers
-            root, keys = await ask["digest"]("tree", [[0, 2**32 - 1]], 0)
+            root, keys, _databases = await ask["digest"]("tree", [[0, 2**32 - 1]], 0)
             assert (keys, root != 0) == (100, True)
             rows = await ask["keys_of_bucket"]("tree", range(LEAVES), 0)
             assert {key for key, _digest, _expires_ms in rows} == {b"key:%d" % number for number in range(100)}
