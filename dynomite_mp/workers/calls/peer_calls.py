@@ -154,15 +154,20 @@ class PeerCalls:
         kind: int = REQUESTS,
         is_hasty: bool = False,
         is_ours: bool = False,
+        is_patient: bool = False,
     ) -> list[Reply]:
         """Send several requests together and in order, each with its extension. Raise CallError if any gets no reply.
 
         A Netflix Dynomite node gets no extensions; with `is_ours` it is not asked at all. With `is_hasty`, a failed
-        connection attempt raises at once instead of being retried.
+        connection attempt raises at once instead of being retried. A connection that has long owed a reply raises at
+        once too, unless `is_patient` is set.
         """
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 link = await self._link(address, kind, is_hasty)
+                while is_patient and link.conn is not None and link.conn.is_silent:
+                    await asyncio.sleep(LOOK_AGAIN_S)
+                    link = await self._link(address, kind, is_hasty)
                 if not link.is_ours and (
                     is_ours or kind == CALLS or any(payload.startswith(questions.OURS_ONLY) for payload in payloads)
                 ):
@@ -268,6 +273,11 @@ class PeerCalls:
         for (other, kind), link in self._links.items():
             if other == address and only in (None, kind):
                 link.hurry()
+
+    def disconnect(self, address: str, kind: int) -> None:
+        """Close a connection that nobody waits for. Its next use opens a new one."""
+        if link := self._links.pop((address, kind), None):
+            link.close()
 
     # ---- answering
 

@@ -79,6 +79,8 @@ class Peer:
     lag_ms: int = 0
     place: str = ""
     """Its name for a broadcast."""
+    via: str = ""
+    """The member through which broadcasts reach it during a partial partition."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +190,8 @@ class ServiceWatch:
         is_calm = not (self.outlook.obstacle or self.outlook.lacks_quorum or self._refusing_until_s)
         if not is_calm or now_s >= self._looked_s + RENEW_S or self._sources.log_node() is None:
             return False
+        if any(one.via != self._via(one.member) for one in self.outlook.peers):
+            return False
         views = self._views(self._me, {})
         return views == self._seen and self._judge(self._me, views, None) == ("", self.outlook.masters)
 
@@ -292,6 +296,8 @@ class ServiceWatch:
     def _take(self, outlook: Outlook) -> bool:
         before, self.outlook = self.outlook, outlook
         has_changed = _essence(before) != _essence(outlook)
+        places = {one.member: one.place for one in outlook.peers}
+        self._broadcasts.set_routes({one.place: places[one.via] for one in outlook.peers if one.via in places})
         if has_changed:
             self.on_masters(bool(outlook.masters))
             self.on_change()
@@ -351,9 +357,16 @@ class ServiceWatch:
             is_reachable = name in reached or member.node.is_local
             contact = self._contact(member, is_reachable)
             offset, lag_ms = sum(row.offset for row in rows), max((row.lag_ms for row in rows), default=0)
-            place = place_of(member.node)
-            peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms, place))
+            route = place_of(member.node), self._via(name)
+            peers.append(Peer(name, contact, is_reachable, name in readers, bool(rows), offset, lag_ms, *route))
         return tuple(peers)
+
+    def _via(self, member: str) -> str:
+        """Return the third node on the log's route. Release 0.3.0 neither forwards broadcasts nor drops repeats."""
+        node = self._sources.log_node()
+        if node is None or (route := node.peers.routes.get(member, member)) == member:
+            return ""
+        return route if node.peers.is_current(route) and node.peers.is_current(member) else ""
 
     def _contact(self, member: Member, is_reachable: bool) -> Contact:
         own, name = own_contact(self._sources.config()), member.node.address
@@ -406,4 +419,5 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    return outlook.obstacle, outlook.lacks_quorum, outlook.cannot_elect, outlook.is_behind, outlook.masters, contacts
+    nodes = outlook.masters, contacts, {one.member: one.via for one in outlook.peers if one.via}
+    return outlook.obstacle, outlook.lacks_quorum, outlook.cannot_elect, outlook.is_behind, nodes

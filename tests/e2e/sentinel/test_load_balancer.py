@@ -57,3 +57,20 @@ def test_a_subscriber_that_has_missed_a_message_is_closed(stage):
             with pytest.raises(ConnectionError):
                 while subscriber.reply()[-1] in (b"first", b"second"):
                     pass
+
+
+@pytest.mark.parametrize("is_one_way", [False, True])
+def test_messages_arrive_once_and_in_order_while_two_nodes_have_no_link(stage, is_one_way):
+    """Both nodes stay ready, so no client moves. In the one-way partition, only the confirmations are lost."""
+    node, other, _ = stage.cluster.nodes
+    channel = f"partial-{is_one_way}"
+    with node.connect(60) as subscriber, other.connect(60) as publisher:
+        subscriber.call("SUBSCRIBE", channel)
+        wait_for(lambda: publisher.call("PUBSUB", "NUMSUB", channel)[1], 60, "the link")
+        stage.cuts.cut([(node.host, other.host)] if is_one_way else both_ways([node], [other]))
+        try:
+            for number in range(20):
+                publisher.call("PUBLISH", channel, number)
+                assert subscriber.reply()[-1] == b"%d" % number
+        finally:
+            stage.cuts.heal()

@@ -44,7 +44,6 @@ NO_SUCH_MASTER: Final = Error("ERR No such master with that name")
 TELL_WAIT_S: Final = 0.05  # clients give a Sentinel as little as 0.1 s
 SWEEP_S: Final = 0.25
 TELL_SILENCES: Final = 2  # a node that is still reachable after that is not partitioned
-THIRD_NODES: Final = 3
 SUBSCRIBERS_AT_ONCE: Final = 32
 WITHOUT_QUORUM: Final = frozenset(map(error_line, ("no_leader", "no_majority", "outcome_unknown")))
 NO_MEMBER: Final = error_line("no_member")
@@ -172,24 +171,18 @@ class Sentinel:
     ) -> bytes:
         """Wait until each node of the reply has confirmed the client's host, or a failover has replaced that node.
 
-        A node that does not confirm at once is also asked through the other nodes. The log has further ways to a node,
-        so one that stays reachable is named in the end.
+        A node that stays reachable for the log is named in the end, even if it does not confirm.
         """
         context, host = self._context, host_of(session)
         until_s = context.loop.time() + TELL_SILENCES * context.config.peer_silence_ms / 1000
         if verb == b"replicas":
             await asyncio.wait([told], timeout=TELL_WAIT_S)
-        thirds: list[Peer] = []
-        while peers := self._uninformed(session, outlook := self._watch.outlook, verb):
+        while peers := self._uninformed(session, self._watch.outlook, verb):
             for peer in peers:
                 if peer.is_reachable and context.loop.time() > until_s:
                     self._hosts.count_as_informed(host, peer)
             asked = [context.spawn(self._hosts.inform(host, peer)) for peer in peers]
-            ways = ((third, peer) for third in thirds for peer in peers if peer.is_reachable)
-            asked += [context.spawn(self._hosts.inform_through(third, host, peer)) for third, peer in ways]
             await asyncio.wait(asked, timeout=LOOK_S)
-            others = [one for one in outlook.peers if one.is_reachable and one.member != outlook.me]
-            thirds = [one for one in others if one not in peers][:THIRD_NODES]
         return self._reply(session, self._watch.outlook, verb, name)
 
     def _address(self, session: Session, outlook: Outlook, _name: str) -> Reply:

@@ -39,7 +39,7 @@ class SentinelHosts:
         self._peers: Iterable[Peer] = ()
         self._me = ""
         self._fetched: set[str] = set()  # members
-        context.broadcasts.handlers |= {word: self._note, f"{word}_for": self._pass_on}
+        context.broadcasts.handlers[word] = self._note
         context.broadcasts.handlers[f"{word}s"] = lambda: list(self._asked_for_replicas_s)
 
     def __contains__(self, host: str) -> bool:
@@ -73,13 +73,6 @@ class SentinelHosts:
         if await self._context.broadcasts.ask(peer.place, self._word, host, False):
             self.count_as_informed(host, peer)
         else:  # a node that is late fails at once
-            await asyncio.sleep(LOOK_S)
-
-    async def inform_through(self, third: Peer, host: str, peer: Peer) -> None:
-        """The link to the peer may be cut while the log reaches it through a third node."""
-        if any(await self._context.broadcasts.ask(third.place, f"{self._word}_for", host, peer.place)):
-            self.count_as_informed(host, peer)
-        else:
             await asyncio.sleep(LOOK_S)
 
     def count_as_informed(self, host: str, peer: Peer) -> None:
@@ -117,16 +110,6 @@ class SentinelHosts:
         for hosts in answers:
             for host in hosts:
                 self._note(host, False)
-
-    def _pass_on(self, host: str, place: str) -> bool:
-        """Return whether the node at `place` has confirmed the host. If it has not, tell it."""
-        peer = next((one for one in self._peers if one.place == place and one.is_reachable), None)
-        if peer is None:
-            return False
-        if not self.uninformed(host, [peer]):
-            return True
-        self._context.spawn(self.inform(host, peer))
-        return False
 
     def _note(self, host: str, wants_replicas: bool) -> bool:
         known = self._asked_for_replicas_s

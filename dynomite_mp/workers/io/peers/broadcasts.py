@@ -6,20 +6,26 @@
 This module also carries the worker's calls to its own replication process. The handler of a verb defines its meaning.
 
 Invariants: broadcasts to the same `whom` keep their order. An unreachable worker misses them and gives no answer.
-It is later told the subjects of those that have one.
+It is later told the subjects of those that have one. A batch for other nodes ends with NUMBER, its sender and a rising
+number. A node runs no batch twice or after a later one, on whichever routes they arrive.
 """
 
 import asyncio
 import io
+import itertools
+import secrets
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, WITH_OWN_NODE, answer_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.peers.relay import Relay, Subject
+from dynomite_mp.workers.io.peers.relay import FORWARD, Relay, Subject
+
+NUMBER: Final = "number"
+SENDERS_MOST: Final = 10_000  # each start of an io worker adds one
 
 Answered = Callable[[bytes], object]
 Asked = tuple[tuple[Any, ...], list[Any], asyncio.Future[list[Any]]]
@@ -36,6 +42,10 @@ class Broadcasts:
         self._loop = asyncio.get_running_loop()
         self._calls: dict[int, tuple[Answered, float]] = {}
         self._unsent: dict[str, list[Asked]] = {}
+        self._sender = secrets.randbits(63)
+        self._numbers = itertools.count(1)
+        self._last_numbers: dict[int, int] = {}  # by sender, the least recent first
+        self.set_routes = relay.set_routes
         self.handlers: dict[str, Callable[..., Any]] = {}
         self.subject_words: dict[str, int] = {}
         """By verb: how many of its first arguments are the subject."""
@@ -87,6 +97,8 @@ class Broadcasts:
         for whom, asked in unsent.items():
             calls, words = [one[0] for one in asked], self.subject_words
             subjects = {call[1 : 1 + words[call[0]]] for call in calls if call[0] in words}
+            if whom != OWN_NODE:
+                calls.append((NUMBER, self._sender, next(self._numbers)))
             self._tell(whom, msgpack.packb(calls), partial(_share_out, asked), subjects)
 
     def _tell(self, whom: str, news: bytes, answered: Answered, subjects: Collection[Subject] = ()) -> None:
@@ -101,20 +113,35 @@ class Broadcasts:
         self._path.conversations.make_way()
 
     def _from_node(self, call_id: int, _address: str, news: bytes) -> bool:
-        own = self.hear(news)
-
-        def answer(others: bytes) -> None:
+        def answer(own: bytes, others: bytes = b"") -> None:
             self._path.questions.answer(call_id, answer_of(own + others))
 
-        if not self._relay.workers:
-            answer(b"")
+        asked = msgpack.unpackb(news)
+        verb, *args = asked[-1]
+        if verb == FORWARD:
+            self._relay.forward(args[0], args[1], answer)
+            self._path.conversations.make_way()
+        elif verb == NUMBER and not self._note_number(*args):
+            answer(msgpack.packb([None] * len(asked)))
+        elif self._relay.workers:
+            self._tell(OWN_NODE, news, partial(answer, self._run(asked)))
         else:
-            self._tell(OWN_NODE, news, answer)
+            answer(self._run(asked))
         return True
+
+    def _note_number(self, sender: int, number: int) -> bool:
+        """Return whether the batch is new. All connections of other nodes lead to the same io worker."""
+        last = self._last_numbers.pop(sender, 0)
+        self._last_numbers[sender] = max(last, number)
+        if len(self._last_numbers) > SENDERS_MOST:
+            del self._last_numbers[next(iter(self._last_numbers))]
+        return number > last
 
     def hear(self, news: bytes) -> bytes:
         """Run the handlers for a batch of broadcasts. An unknown verb, as from a newer release, gets no answer."""
-        asked = msgpack.unpackb(news)
+        return self._run(msgpack.unpackb(news))
+
+    def _run(self, asked: list[list[Any]]) -> bytes:
         packed: bytes = msgpack.packb(
             [self.handlers[verb](*args) if verb in self.handlers else None for verb, *args in asked]
         )

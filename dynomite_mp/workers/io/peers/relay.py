@@ -2,18 +2,20 @@
 
     tell --+--NEWS--> the other io workers of this node --NEWS_ANSWER--> heard
            +--DYNO HEAR--> one io worker of each other node, which tells the rest there
+           +--DYNO HEAR with FORWARD--> a third node --> the same, if the log takes that route
 
 Broadcasts have their own connections, so a flood of them delays neither requests nor the log.
 The relay does not read broadcasts, and stores none for an unreachable node.
 Invariants: the broadcasts of one io worker reach every other worker in order and at most once. If a node has not
 answered within ANSWER_S, the relay stops waiting for it until it answers again. A node that may have missed
 broadcasts gets the broadcast MISSED with their subjects, before any later one and as soon as it can be reached.
+When a route changes, the unanswered broadcasts are sent again. The receiver drops repeats by their numbers.
 """
 
 import asyncio
 import itertools
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -23,7 +25,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.calls.peer_calls import NEWS, CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import NEWS, REQUESTS, CallError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -32,6 +34,7 @@ REMOTE_NODES: Final = "-"  # the nodes of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
 RETRY_S: Final = 0.2
 MISSED: Final = "missed"
+FORWARD: Final = "forward"
 SUBJECTS_MOST: Final = 10_000  # for one node; with more, MISSED has None, which stands for all subjects
 
 Subject = tuple[Any, ...]
@@ -42,12 +45,22 @@ class Way:
     """The queue of broadcasts for one node."""
 
     address: str
+    place: str = ""
+    via: str = ""
+    """The address of the third node that forwards to it; empty for the direct route."""
+    attempt: asyncio.Timeout | None = None
+    """A change of the route ends it."""
     waiting: list[tuple[bytes, asyncio.Future[bytes], Collection[Subject]]] = field(default_factory=list)
     waiting_bytes: int = 0
     sender: asyncio.Task[None] | None = None
     is_late: bool = False
     is_losing: bool = False
     missed: set[Subject] = field(default_factory=set)
+
+    @property
+    def connection(self) -> tuple[str, int]:
+        """Forwarding has its own connection, so that it never delays the answers of the third node itself."""
+        return (self.via, REQUESTS) if self.via else (self.address, NEWS)
 
 
 class Relay:
@@ -70,9 +83,27 @@ class Relay:
         for node in topology.nodes():
             if not node.is_local:
                 way = known.get(node.address) or Way(node.address)
+                way.place = place_of(node)
                 side = questions.OWN_DATACENTER if node.dc == topology.local.dc else REMOTE_NODES
-                for whom in (place_of(node), questions.ALL_NODES, side):
+                for whom in (way.place, questions.ALL_NODES, side):
                     self._ways.setdefault(whom, []).append(way)
+
+    def set_routes(self, routes: Mapping[str, str]) -> None:
+        """`routes` has the place of a third node for each place that this node cannot reach directly."""
+        for way in self._ways.get(questions.OWN_DATACENTER, ()):
+            via = next((third.address for third in self._ways.get(routes.get(way.place, ""), ())), "")
+            if via != way.via:
+                way.via = via
+                self._calls.hurry(*way.connection)
+                if way.attempt is not None and not way.attempt.expired():
+                    way.attempt.reschedule(0)
+
+    def forward(self, place: str, news: bytes, answered: Callable[[bytes], object]) -> None:
+        """Send on another node's broadcast. `answered` gets empty bytes if it may be lost."""
+        if ways := self._ways.get(place):
+            self._queue(ways[0], news, ()).add_done_callback(lambda answer: answered(answer.result()))
+        else:
+            answered(b"")
 
     async def tell(self, whom: str, news: bytes, subjects: Collection[Subject] = ()) -> bytes:
         """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
@@ -83,12 +114,11 @@ class Relay:
                 number = next(self._numbers)
                 near[number] = self._asked[number] = loop.create_future()
                 self._to_worker(worker, number, news)
-        frame = questions.hear(news)
         if whom == questions.ALL_NODES_LOCAL_ANSWERS:
             whom = questions.OWN_DATACENTER
             for way in self._ways.get(REMOTE_NODES, ()):
-                self._queue(way, frame, subjects)
-        far = {self._queue(way, frame, subjects): way for way in self._ways.get(whom, ())}
+                self._queue(way, news, subjects)
+        far = {self._queue(way, news, subjects): way for way in self._ways.get(whom, ())}
         if awaited := [*near.values(), *(answer for answer, way in far.items() if not way.is_late)]:
             for late in (await asyncio.wait(awaited, timeout=ANSWER_S))[1] & far.keys():
                 far[late].is_late = True
@@ -100,14 +130,14 @@ class Relay:
         if number in self._asked:
             self._asked.pop(number).set_result(answer)
 
-    def _queue(self, way: Way, frame: bytes, subjects: Collection[Subject]) -> asyncio.Future[bytes]:
+    def _queue(self, way: Way, news: bytes, subjects: Collection[Subject]) -> asyncio.Future[bytes]:
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         if way.waiting_bytes > WAITING_BYTES:
             self._lose(way, "it does not take them as fast as they come", [subjects])
             answer.set_result(b"")
             return answer
-        way.waiting.append((frame, answer, subjects))
-        way.waiting_bytes += len(frame)
+        way.waiting.append((news, answer, subjects))
+        way.waiting_bytes += len(news)
         if way.sender is None or way.sender.done():
             way.sender = asyncio.create_task(self._send(way))
         return answer
@@ -118,8 +148,7 @@ class Relay:
             missed, way.missed = way.missed, set()
             notice = [_notice(missed)] if missed else []
             try:
-                replies = await self._calls.ask_many(way.address, notice + [one[0] for one in batch], kind=NEWS)
-                answers = [questions.call_answered(reply) for reply, _ in replies[len(notice) :]]
+                answers = (await self._deliver(way, notice + [one[0] for one in batch]))[len(notice) :]
                 way.is_late = way.is_losing = False
             except (CallError, ProtocolError) as problem:
                 self._lose(way, str(problem), [missed, *(one[2] for one in batch)])
@@ -128,6 +157,28 @@ class Relay:
                 future.set_result(answer)
             if way.missed and not way.waiting:
                 await asyncio.sleep(RETRY_S)
+
+    async def _deliver(self, way: Way, batch: list[bytes]) -> list[bytes]:
+        while True:
+            try:
+                async with asyncio.timeout(None) as way.attempt:
+                    return await self._ask(way, batch)
+            except TimeoutError:
+                log.debug("broadcasts for %s now go to %s", way.address, way.via or way.address)
+            finally:
+                way.attempt = None
+
+    async def _ask(self, way: Way, batch: list[bytes]) -> list[bytes]:
+        """The connection may still owe the replies to an attempt that a change of the route has ended."""
+        via, (address, kind) = way.via, way.connection
+        if via:  # after the partition, TCP's back-off would delay the direct connection for seconds
+            self._calls.disconnect(way.address, NEWS)
+        frames = [questions.hear(msgpack.packb([(FORWARD, way.place, news)]) if via else news) for news in batch]
+        replies = await self._calls.ask_many(address, frames, kind=kind, is_patient=not way.is_losing)
+        answers = [questions.call_answered(reply) for reply, _ in replies]
+        if via and not all(answers):
+            raise CallError(f"{via} could not forward them")
+        return answers
 
     def _lose(self, way: Way, why: str, lost: Sequence[Collection[Subject]]) -> None:
         if not way.is_losing:
@@ -139,4 +190,5 @@ class Relay:
 
 
 def _notice(missed: set[Subject]) -> bytes:
-    return questions.hear(msgpack.packb([(MISSED, list(missed) if len(missed) <= SUBJECTS_MOST else None)]))
+    packed: bytes = msgpack.packb([(MISSED, list(missed) if len(missed) <= SUBJECTS_MOST else None)])
+    return packed

@@ -1,14 +1,15 @@
-"""A node that has missed broadcasts is told their subjects."""
+"""A node that has missed broadcasts is told their subjects, and a change of the route loses or repeats none."""
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgpack
 import pytest
 
 from dynomite_mp.protocol.dnode import questions
 from dynomite_mp.workers.calls.peer_calls import CallError
-from dynomite_mp.workers.io.peers import relay
+from dynomite_mp.workers.io.peers import broadcasts, relay
 
 
 @pytest.mark.parametrize(("count", "told"), [(1, [["", 0]]), (relay.SUBJECTS_MOST + 1, None)])
@@ -16,7 +17,7 @@ def test_the_notice_is_repeated_until_it_arrives_and_needs_no_later_broadcast(mo
     monkeypatch.setattr(relay, "RETRY_S", 0)
     sent = []
 
-    async def ask_many(_address, frames, kind):
+    async def ask_many(_address, frames, **_options):
         sent.append(frames)
         if len(sent) < 4:
             raise CallError("no answer")
@@ -30,3 +31,36 @@ def test_the_notice_is_repeated_until_it_arrives_and_needs_no_later_broadcast(mo
 
     asyncio.run(run())
     assert sent == [[questions.hear(b"news")], *[[questions.hear(msgpack.packb([(relay.MISSED, told)]))]] * 3]
+
+
+@pytest.mark.parametrize(("answer", "missed"), [(b"answer", set()), (b"", {("", b"channel")})])
+def test_an_unanswered_broadcast_takes_the_new_route_and_is_missed_only_if_that_fails(answer, missed):
+    async def run():
+        sent = asyncio.Queue()
+
+        async def ask_many(address, frames, **_options):
+            sent.put_nowait((address, frames))
+            return await asyncio.Future() if address == "b" else [(questions.answer_of(answer), None)]
+
+        sender, way = relay.Relay(Mock(ask_many=ask_many, addresses=[]), [], None, 1), relay.Way("b", "B")
+        sender._ways = {"B": [way], "C": [relay.Way("c", "C")], questions.OWN_DATACENTER: [way]}
+        told = sender._queue(way, b"news", {("", b"channel")})
+        assert await sent.get() == ("b", [questions.hear(b"news")])
+        sender.set_routes({"B": "C"})
+        assert await sent.get() == ("c", [questions.hear(msgpack.packb([(relay.FORWARD, "B", b"news")]))])
+        assert (await told, way.missed) == (answer, missed)
+        sender._calls.disconnect.assert_called_with("b", relay.NEWS)
+
+    asyncio.run(run())
+
+
+def test_a_node_drops_a_batch_that_is_repeated_or_overtaken():
+    async def run():
+        path, heard = Mock(), []
+        broadcasts.Broadcasts(path, Mock(), Mock(workers=[])).handlers["say"] = heard.append
+        for batch in ([7, 1], [7, 1], [7, 3], [7, 2], [7, 3], [8, 1]):
+            path.questions.on_hear(1, "", msgpack.packb([("say", batch), (broadcasts.NUMBER, *batch)]))
+        assert heard == [[7, 1], [7, 3], [8, 1]]
+        assert path.questions.answer.call_count == 6
+
+    asyncio.run(run())
