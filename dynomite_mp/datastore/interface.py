@@ -205,7 +205,11 @@ class Datastore(Protocol):
         """Stores the record and deletes those keys, as one transaction."""
 
     def check(self) -> Job[None]:
-        """Verifies that the record is still there."""
+        """Calls `verify`, and reads the datastore's memory limit again."""
+
+    def verify(self) -> Job[None]:
+        """Raises DatastoreTrouble if another client has removed the record. Keys that were read outside a transaction
+        count only after this, because a flushed datastore answers that all of them are missing."""
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         """Whether it may be expiring keys early, or may have done so before the node started, by a clock of its own."""

@@ -12,6 +12,7 @@ does not have.
 Invariants:
 - values are applied exactly behind the entry at which they were read. So the receiver applies no entry while it waits
   for values, and no value is read twice;
+- a source verifies its position behind each read. Otherwise a flushed one would empty the receiver;
 - a scan lists every key that exists throughout. Any other key is made by an entry, or by a reload at the source, which
   the source adds to the scan's last page;
 - a key that is computed from others during a scan is reloaded, because those may be stale or missing;
@@ -422,6 +423,7 @@ class Source:
             values = values._replace(writes=writes, cursor=page[0])
         else:
             values = values._replace(is_void=True)
+        yield from copy.datastore.verify()
         yield from copy.read_datastore_clock(env.limits.skew_ms, is_repeated=True)
         has_jumped = jumps != env.clock_jumps or copy.expires_early > was_early
         return None if has_jumped else values._replace(clock_ms=env.wall_ms())

@@ -101,8 +101,11 @@ class MemcacheStore:
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self._transactions.write([text_of(deletion(key)) for key in remove], record)
 
+    def verify(self) -> Job[None]:
+        return self._transactions.check()
+
     def check(self) -> Job[None]:
-        yield from self._transactions.check()
+        yield from self.verify()
         told = yield from self._read_statistics()
         self._transactions.flushes.note_count(int(told.get(b"cmd_flush", 0)))
         evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))

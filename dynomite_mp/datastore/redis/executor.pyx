@@ -217,7 +217,7 @@ cdef class RedisExecutor:
                 steps += plan.steps
         said = yield from self.connection.one_by_one(steps, protocol)
         if record:
-            yield from self.connection.forced((), record)
+            yield from self.connection.forced((), record, may_flush(plans))
         replies = said[:at]
         for plan in plans:
             count = len(plan.steps) + 2 * is_atomic(plan)
@@ -334,6 +334,14 @@ cdef bint can_journal(list plans) except -1:
             return False
         has_scripts = has_scripts or plan.scripts is not None
     return has_scripts
+
+
+cdef bint may_flush(list plans) except -1:
+    cdef Plan plan
+    for plan in plans:
+        if plan.has_other_keys:
+            return True
+    return False
 
 
 cdef int take_results(work) except -1:

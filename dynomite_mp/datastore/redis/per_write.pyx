@@ -5,7 +5,7 @@ What is rare leaves by the way of the general code: commands with several keys, 
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport int64_t, uint32_t
+from libc.stdint cimport INT64_MAX, int64_t, uint32_t
 from libc.string cimport memchr, memcmp, memcpy
 
 from dynomite_mp.protocol.buffer cimport Buf, ByteBuffer, buf_clear, buf_len, buf_ptr
@@ -450,8 +450,10 @@ cdef class EntryKeys:
                         self.has_unknown = True
                     elif <int64_t>left_ms == MISSING:
                         absent.append(key)
-                    else:
-                        present[key] = NO_DEADLINE if <int64_t>left_ms < 0 else self.started_ms + left_ms
+                    elif <int64_t>left_ms < 0:
+                        present[key] = NO_DEADLINE
+                    else:           # Lua rounds `left_ms`, and the datastore has its own clock
+                        present[key] = min(self.started_ms + left_ms, <object>INT64_MAX)
             found.append(write)
             self.has_unknown |= kind == KIND_RELOAD
             if <int64_t>write[5] > 0 and kind != KIND_CANCELLED:
@@ -477,7 +479,7 @@ def to_apply(entry, bint checks_all):
     cdef tuple write
     cdef bint are_commands = True
     for name, end in (<dict?>entry.present).items():
-        if checks_all or <int64_t>end >= 0:
+        if checks_all or end >= 0:  # in an entry of an earlier release, it may exceed 64 bits
             writes.append(expectation(name, 0))
     for operation in entry.operations:
         for write in operation[4]:

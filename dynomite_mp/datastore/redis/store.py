@@ -46,6 +46,7 @@ from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
+CURSOR_END: Final = 1 << (64 - CURSOR_BITS)  # a message has 64 bits for both
 KEYS_AT_ONCE: Final = 1000
 MEASURED_MOST: Final = 64
 PERSISTENT: Final = b":-1\r\n"
@@ -71,7 +72,7 @@ class RedisStore:
         self._owns = owns
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
-        self._has_expiretime = self._creates_consumers = True
+        self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
         self._is_near_limit = self._is_on_disk = False
         self._largest_bytes = LARGEST_BYTES
         self.reading_bytes = 0
@@ -103,7 +104,13 @@ class RedisStore:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
         effects = Effects(owns, self._creates_consumers)
         position = Position(self._transactions.key, self._options.is_only_shard)
-        return RedisExecutor(self._transactions, owns, self._rights, Watches(), effects, position, self.values)
+        return RedisExecutor(self._transactions, owns, self._rights, Watches(), effects, position, self._results)
+
+    def _results(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
+        """Return the values for the entry of a transaction that has just ended."""
+        writes = yield from self.values(keys, is_portable, now_ms)
+        yield from self.verify()
+        return writes
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
@@ -126,6 +133,7 @@ class RedisStore:
         questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL
         expiretime, largest, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
         self._is_on_disk = b"\ndisk_" in persistence
+        self._has_exact_counts = b"\nkvrocks_version:" not in server  # its INFO gives the result of its last count
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
         self._transactions.may_journal = not any(map(is_error, trial))
         self._note_largest(largest)
@@ -163,16 +171,19 @@ class RedisStore:
     def check(self) -> Job[None]:
         self._transactions.full_checks = max(self._transactions.full_checks - 1, 0)
         yield from self._read_policy()
-        yield from self._transactions.check()
+        yield from self.verify()
+
+    def verify(self) -> Job[None]:
+        return self._transactions.check()
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)
 
-    def _write(self, steps: Sequence[Step], record: bytes) -> Job[list[bytes]]:
+    def _write(self, steps: Sequence[Step], record: bytes, writes: Sequence[Write] = ()) -> Job[list[bytes]]:
         try:
             return (yield from self._transactions.together(steps, record, 2))
         except Full:
-            return (yield from self._transactions.forced(steps, record))
+            return (yield from self._transactions.forced(steps, record, may_flush=not all(one[2] for one in writes)))
 
     # ---- entries
 
@@ -190,7 +201,7 @@ class RedisStore:
                 yield from self.pause()
                 yield from self._transactions.announce(len(writes))
             try:
-                replies = yield from self._write(steps_of(writes), record)
+                replies = yield from self._write(steps_of(writes), record, writes)
                 break
             except Rejected as rejection:
                 for at, reply in rejection.replies.items():
@@ -248,7 +259,8 @@ class RedisStore:
     # ---- whole values
 
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
-        inner, database = divmod(cursor, 1 << CURSOR_BITS)
+        """A cursor of Kvrocks leaves no room for the database, which is always 0. It is negated instead."""
+        inner, database = (-cursor, 0) if cursor < 0 else divmod(cursor, 1 << CURSOR_BITS)
         steps = [(database, request(b"SCAN", inner, b"COUNT", count)), (0, request(b"INFO", b"keyspace"))]
         page, sizes = yield from self._transactions.one_by_one(steps, 2)
         if is_error(page) or is_error(sizes):
@@ -258,7 +270,7 @@ class RedisStore:
         names = [name for name in names if not name.startswith(RESERVED)] if RESERVED in page else names
         keys = list(filter(self._owns, names))
         if inner := int(after):
-            return inner << CURSOR_BITS | database, keys
+            return -inner if inner >= CURSOR_END and not database else inner << CURSOR_BITS | database, keys
         later = range(database + 1, self._options.databases)
         return next((number for number in later if b"\ndb%d:" % number in sizes), 0), keys
 
@@ -355,11 +367,12 @@ class RedisStore:
         if any(map(is_error, replies)):
             return (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
         writes, left = list[Write](), []
+        none_expire = self._has_exact_counts and NONE_EXPIRE.search(sizes)
         for names, found in zip(groups, replies, strict=True):
             if len(found) >= PAGE_BYTES:
                 writes += yield from self._large_page(names, found, now_ms, pieces)
                 continue
-            ends = [] if NONE_EXPIRE.search(sizes) else (yield from self._about_each(b"PEXPIRETIME", names))
+            ends = [] if none_expire else (yield from self._about_each(b"PEXPIRETIME", names))
             keys, command, others = joined_strings(names, found, ends)
             writes += [(OVERWRITE, 0, keys, command, b"", 0)] if keys else ()
             writes += [_expiring(names[at], value, int(ends[at][1:])) for at, value in others if value is not None]

@@ -6,6 +6,9 @@
 A full Redis (maxmemory, noeviction) refuses every command inside MULTI, even DEL. A replica must go on nevertheless: a
 follower has to apply what the leader accepted, and a leader has to let clients free memory. `force` runs commands in a
 script that has written before, which Redis lets finish whatever it allocates.
+
+Invariant: a record that another client has flushed is not stored again. A refused EXEC ends the WATCH without its
+result, so the record is read behind it. A script has no WATCH, so it only replaces the record.
 """
 
 import re
@@ -74,6 +77,7 @@ class Transactions:
         self._end = EXEC + self._watch
         self._protocol = 2
         self._record: bytes | None = None  # the last one that was stored
+        self._has_record = False  # the datastore had one when this connection last read or stored it
         self.is_redis_6 = False
         self.evicts = False
         self.is_full = False
@@ -92,7 +96,8 @@ class Transactions:
         _, watched, record = yield Exchange(get, 3)
         if is_error(watched) or is_error(record):
             raise trouble(watched if is_error(watched) else record)
-        return None if record in NULLS else text_of(record)
+        self._has_record = record not in NULLS
+        return text_of(record) if self._has_record else None
 
     def pause(self) -> Job[None]:
         yield Exchange(PING, 1)
@@ -130,6 +135,9 @@ class Transactions:
             if record is None:
                 yield from self._store_again()
         if is_error(replies[-2]):
+            if self._has_record and (yield from self.read_record()) is None:
+                yield from self._require_eviction()
+                yield from self._store_again()
             raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
         results = elements_of(replies[-2])
         for at in (*selects, -1) if record else selects:
@@ -137,6 +145,7 @@ class Transactions:
                 raise trouble(results[at])
         self.is_full, self._record = self.is_full and not record, record or self._record
         if record:
+            self._has_record = True
             results.pop()
         return _without(results, selects) if selects else results
 
@@ -177,7 +186,8 @@ class Transactions:
 
     def _store_again(self) -> Job[None]:
         if self._record is not None:
-            yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
+            _, reply, _ = yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
+            self._has_record = not is_error(reply)
 
     def note_counts(self) -> Job[None]:
         """To be called before the record is read."""
@@ -214,10 +224,12 @@ class Transactions:
         yield from self._speak(protocol)
         return _without((yield Exchange(payload, count)), selects) if count else []
 
-    def forced(self, steps: Sequence[Step], record: bytes | None) -> Job[list[bytes]]:
-        """The same as one script, which also runs when the datastore is full."""
+    def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
+        """The same as one script, which also runs when the datastore is full. `may_flush`: this transaction may have
+        removed the record itself."""
         self.is_full, self.full_checks = True, FULL_CHECKS
-        commands, _, selects = in_turn(self._fitted(steps), b"", self._storing(record))
+        storing = self._storing(record, b"XX") if self._has_record and not may_flush else self._storing(record)
+        commands, _, selects = in_turn(self._fitted(steps), b"", storing)
         yield from self._speak(2)
         _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
         if is_error(reply):
@@ -225,7 +237,11 @@ class Transactions:
         results = elements_of(reply)
         if record and is_error(results[-1]):
             raise trouble(results[-1])
-        self._record = record or self._record
+        if record and results[-1] in NULLS:
+            yield from self._require_eviction()
+            yield from self.forced((), record)
+        elif record:
+            self._record, self._has_record = record, True
         return _without(results, selects)[: len(steps)]
 
     def _fitted(self, steps: Sequence[Step]) -> Sequence[Step]:
@@ -244,8 +260,8 @@ class Transactions:
     def trouble(self, reply: bytes) -> DatastoreTrouble:
         return trouble(reply)
 
-    def _storing(self, record: bytes | None) -> bytes:
-        return request(b"SET", self.key, record) if record else b""
+    def _storing(self, record: bytes | None, *options: bytes) -> bytes:
+        return request(b"SET", self.key, record, *options) if record else b""
 
 
 def force(commands: bytes) -> bytes:

@@ -71,6 +71,7 @@ class Supplier:
             cursor, found = yield from self._keys(scan)
         keys = list(filter(env.host.keys_in(remote), found))
         writes: list[Write] = yield from copy.datastore.values(keys, False, env.wall_ms())
+        yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
         for owns, vector in positions.ranges():

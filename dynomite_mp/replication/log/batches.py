@@ -398,6 +398,7 @@ class Batches:
                 if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[0] == RELOAD for part in parts):
                     written = [key for part in parts for key in part[2]]
                     work.writes = yield from datastore.values(written, False, self._env.wall_ms())
+                    yield from datastore.verify()
             later.update(keys if all(write[2] for write in work.writes) else [ALL_KEYS])
 
     def _run(self, batch: Batch) -> Job[None]:

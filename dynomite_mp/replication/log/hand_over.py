@@ -175,6 +175,7 @@ class HandOver:
         keys = list(islice(reversed(self._wanted) if is_wanted else listed, self._page_keys))
         keys = keys[: (yield from fitting(datastore, keys))]
         writes = yield from datastore.values(keys, is_portable, self._env.wall_ms())
+        yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)
         if is_conditional:

@@ -84,10 +84,13 @@ def check(binary, findings):
         node.command("repair", "--conf", str(node.conf_path), timeout_s=120)
         findings.check(holds(lambda: stores[2].call("EXISTS", "h", "z") == 2), "a repair restores two lost keys")
 
+        many(clients[0], [("SET", f"page{number}", 1) for number in range(200)])
         node.stop()
         stores[2].call("FLUSHALL")
         node.start()
         findings.check(holds(lambda: not unequal(stores)), "an emptied datastore gets a full sync")
+        findings.check(holds(lambda: len(stores[2].call("KEYS", "page*")) == 200), "the sync copies all pages")
+        findings.check(stores[2].call("TTL", "b") > 0, "the sync copies a string's deadline")
         clients[2] = stack.enter_context(node.connect(30))
 
         for command in element_scans.SCANS:

@@ -215,3 +215,12 @@ def test_a_flush_of_a_full_datastore_keeps_the_position(cluster):
     finally:
         stored(leader, "CONFIG", "SET", "maxmemory", 0)
     assert leader.call("INCR", "k") == 1
+
+
+def test_a_key_with_the_latest_deadline_can_be_moved(cluster):
+    leader, *_ = leader_first(cluster)
+    for key in range(20):
+        assert leader.call("SET", key, "v", "PXAT", 2**63 - 1) == b"OK"
+        assert leader.call("MOVE", key, 1) == 1
+    with leader.connect() as client:
+        assert many(client, [("SELECT", 1), ("EXISTS", *range(20))]) == [b"OK", 20]

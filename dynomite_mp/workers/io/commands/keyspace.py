@@ -31,6 +31,7 @@ from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 REMOVED_AT_ONCE: Final = b"2000"
 PAGES_IN_FLIGHT: Final = 3
+TTL_MS_MOST: Final = 1 << 62  # RESTORE adds the time, and drops the key if that overflows
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
 
@@ -180,7 +181,7 @@ class Keyspace:
         if is_error(value) or is_error(left) or value in NULLS or int(left[1:]) in (0, -2):
             return next(filter(is_error, (value, left)), b":0\r\n")
         replace = {b"replace"}.intersection(map(bytes.lower, words[3:]))
-        restore = request(b"RESTORE", target, max(int(left[1:]), 0), text_of(value), *replace)
+        restore = request(b"RESTORE", target, min(max(int(left[1:]), 0), TTL_MS_MOST), text_of(value), *replace)
         reply = await context.send(session, restore, database)
         if not is_error(reply) and words[0].lower() == b"move":
             reply = transactions.error_of_parts([reply, await context.ask(session, b"DEL", source)]) or reply

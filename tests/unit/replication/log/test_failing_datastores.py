@@ -346,3 +346,25 @@ def test_a_reload_ends_although_reading_the_value_takes_longer_than_a_leader_may
     assert world.run(5 * read_s, lambda: stored(victim, "huge"))
     settle(world)
     assert 0 < len(reads) <= 3 and differences(world) == []
+
+
+def test_a_source_that_another_client_flushes_does_not_empty_the_receiver():
+    world, scans = started(), []
+    leader, source, victim = leader_first(world)
+    for number in range(40):
+        ask(leader, "SET", f"k{number}", "v", **QUORUM)
+    serve = source.store.serve
+
+    def flush_before_a_page(connection, payload, now_ms):
+        if b"SCAN" in payload and not scans:
+            for key in list(source.store.keys.values):
+                source.store.evict(key)
+            scans.append(payload)
+        return serve(connection, payload, now_ms)
+
+    source.store.serve = flush_before_a_page
+    lose_position(victim)
+    victim.start()
+    world.run(8)
+    settle(world)
+    assert scans and differences(world) == []

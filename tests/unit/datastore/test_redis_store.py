@@ -1,0 +1,105 @@
+"""A replica's connection to a real datastore: flushes by other clients, distant deadlines, and replies of Kvrocks."""
+
+import pytest
+
+from dynomite_mp.datastore.interface import DatastoreTrouble, StoreOptions
+from dynomite_mp.datastore.redis.store import RedisStore
+from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.protocol.log.entries import MODIFY, RESERVED, Entry, pack, unpack
+from dynomite_mp.protocol.redis.framer import replies_from
+from dynomite_mp.protocol.redis.requests import request
+from tests.kit.load.bare_store import BareStore
+from tests.unit.datastore.redis_link import Link
+
+POSITION = RESERVED + b"shard"
+LATEST_MS = 2**63 - 1
+END = b"$3\r\nend\r\n"
+
+
+class Replica:
+    def __init__(self, bare):
+        self.own, self.other = Link(bare), Link(bare)
+        self.store = RedisStore("shard", lambda _: True, StoreOptions(is_only_shard=True))
+        self.flushes_before = None  # the first exchange with these bytes
+        self.edit = lambda reply: reply
+
+    def run(self, job):
+        replies = None
+        while True:
+            try:
+                payload = job.send(replies).payload
+            except StopIteration as end:
+                return end.value
+            if self.flushes_before and self.flushes_before in payload:
+                self.flushes_before = None
+                self.other.call("FLUSHALL")
+            received = self.own.raw(payload + request("ECHO", "end"))
+            while not received.endswith(END):
+                received += self.own.sock.recv(65536)
+            replies = list(map(self.edit, replies_from(received, 0)[:-1]))
+
+    def lead(self, *words, now_ms=0):
+        executor = self.store.executor()
+        return self.run(executor.run([executor.prepare(request(*words), 2, now_ms)], b"next", lambda: now_ms))
+
+    def follow(self, keys, command, **fields):
+        entry = Entry(1, 1, 0, [(0, 0, 0, None, [(MODIFY, 0, keys, command, b"", 0)], 0)], **fields)
+        return self.run(self.store.apply([entry], (), b"next", False))
+
+
+@pytest.fixture
+def replica():
+    with BareStore(options=("--rename-command", "LPUSHX", "")) as bare:
+        made = Replica(bare)
+        with made.own.sock, made.other.sock:
+            made.run(made.store.open())
+            made.run(made.store.save(b"first"))
+            yield made
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize(
+    ("name", "limit", "before"), [("LPUSHX", 0, b"MULTI"), ("LPUSH", 1, b"MULTI"), ("LPUSH", 1, b"EVAL")]
+)
+def test_a_refused_transaction_hides_no_flush(replica, is_leader, name, limit, before):
+    replica.other.call("CONFIG", "SET", "maxmemory", limit)
+    replica.flushes_before = before
+    with pytest.raises(DatastoreTrouble, match="another client"):
+        replica.lead(name, "k", "v") if is_leader else replica.follow((b"k",), request(name, "k", "v"))
+    assert replica.other.call("GET", POSITION) is None
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_full_datastore_keeps_its_position_through_its_own_flush(replica, is_leader):
+    replica.other.call("CONFIG", "SET", "maxmemory", 1)
+    replica.lead("EVAL", "redis.call('FLUSHALL')", 0) if is_leader else replica.follow((), FLUSH)
+    assert b"cmdstat_flush" in replica.other.call("INFO", "commandstats")
+    assert replica.other.call("GET", POSITION) == b"next"
+
+
+def test_an_entry_gets_no_values_from_a_flushed_datastore(replica):
+    replica.other.call("SET", "k", "v")
+    replica.flushes_before = b"\r\nDUMP\r\n"
+    with pytest.raises(DatastoreTrouble, match="another client"):
+        replica.lead("EVAL", "redis.call('MOVE', 'k', 1)", 0)
+
+
+def test_the_latest_deadline_stops_no_follower(replica):
+    replica.other.call("SET", "k", 0, "PXAT", LATEST_MS)
+    assert replica.lead("INCR", "k", now_ms=2**50).present == {b"k": LATEST_MS}
+    assert not replica.follow((b"k",), request("INCR", "k"), present={b"k": LATEST_MS + 500}).dirty
+    assert replica.other.call("GET", "k") == b"2"
+
+
+def test_a_cursor_of_kvrocks_fits_into_a_message(replica):
+    inner = 2**61 + 5
+    replica.edit = lambda reply: reply.replace(b"*2\r\n$1\r\n0\r\n", b"*2\r\n$19\r\n%d\r\n" % inner)
+    cursor, _ = replica.run(replica.store.scan(0, 100))
+    assert next(replica.store.scan(unpack(pack(cursor)), 9)).payload.startswith(request("SCAN", inner, "COUNT", 9))
+
+
+def test_a_page_has_deadlines_that_kvrocks_has_not_counted(replica):
+    replica.other.call("SET", "k", "v", "PXAT", 2**50)
+    replica.edit = lambda reply: reply.replace(b"expires=1", b"expires=0").replace(b"\nredis_v", b"\nkvrocks_v")
+    replica.run(replica.store.open())
+    assert [write[5] for write in replica.run(replica.store.page_values([b"k"], False, 0))] == [2**50]
