@@ -88,6 +88,7 @@ def test_a_clock_that_was_ahead_costs_no_session_and_a_host_that_sleeps_keeps_se
         fill(leader, 50, 10, b"EX", b"100", prefix=b"session")
         set_clock(leader, 120)
         wait_for(lambda: not stored(leader, "KEYS", "session*"), 30, "the datastore's clock to be ahead")
+        wait_for(lambda: "ahead of the others" in leader.log(), 30, "the node to read its clock")
         set_clock(leader, 0)
         wait_for(lambda: len(stored(leader, "KEYS", "session*")) == 50, 60, "the sessions to be reloaded")
         stage.cluster.wait_leading()
