@@ -132,6 +132,9 @@ class Executor(Protocol):
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
         """Reads or writes that Commands.joins has accepted. Its reply is the packed list of theirs."""
 
+    def accepts(self, values: Sequence[Write]) -> Job[bool]:
+        """Whether the datastore can read these values of another one. It changes no key."""
+
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
         """Work that was acknowledged elsewhere, so it is executed even if the datastore is full."""
 

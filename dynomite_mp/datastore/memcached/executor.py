@@ -89,6 +89,10 @@ class MemcacheExecutor:
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
         raise AssertionError("MemcacheCommands.joins accepts no command")
 
+    def accepts(self, values: Sequence[Write]) -> Job[bool]:
+        yield from ()
+        return True
+
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
         writes = [write for write in writes if write[3]]
         steps = [Step(write[3], words_in(write[3]), write[0]) for write in writes]

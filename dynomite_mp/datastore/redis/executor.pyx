@@ -23,6 +23,7 @@ from dynomite_mp.errors import Fate
 from dynomite_mp.datastore.interface import Work
 from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY, pack
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
 from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK, with_journal
@@ -40,14 +41,14 @@ cdef enum:
 cdef class RedisExecutor:
     """See datastore.interface.Executor. `effects` is a writes.Effects, and `values` is Datastore.values."""
 
-    cdef object connection, owns, rights, watches, effects, position, values, field_deadlines
+    cdef object connection, owns, rights, watches, effects, position, values, field_deadlines, trials
     cdef dict functions             # the datastore's, when they were last listed
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
-        self.field_deadlines = FieldDeadlines(connection)
+        self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
@@ -83,6 +84,9 @@ cdef class RedisExecutor:
             overwritten += plan.run.overwritten if plan.run is not None else plan.keys if plan.is_overwrite else ()
         size_bytes = sum(map(len, commands))
         return Work(is_write, keys, plans, size_bytes, protocol, False, overwritten, has_other_keys)
+
+    def accepts(self, values):
+        return self.trials.accepts(values)
 
     def prepare_writes(self, writes):
         cdef Plan plan = new_plan(0, [])

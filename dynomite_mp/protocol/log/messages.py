@@ -417,6 +417,8 @@ class RemoteFetch(NamedTuple):
     """In place of a scan: those of them that do not exist are wanted."""
     is_credit: bool = False
     """It only raises `until`."""
+    is_portable: bool = False
+    """The receiver's datastore cannot read the source's DUMPs."""
 
 
 class RemoteValues(NamedTuple):

@@ -38,7 +38,7 @@ from dynomite_mp.protocol.log.entries import (
     remembered,
     unpack,
 )
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
+from dynomite_mp.replication.datacenters.copied_values import Page, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, copied_reply, joined
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
@@ -137,9 +137,9 @@ class Arrivals:
             if verdict.publishes:
                 self.to_publish[key] = False, WHOLE
             if verdict.takes:
-                self._values[key] = page.mode is Mode.ADDS
+                self._values[key] = False
             if verdict.marks is None:
-                plain += self._datastore.if_absent(writes) if self._values.get(key) else writes if verdict.takes else ()
+                plain += writes if verdict.takes else ()
                 continue
             if verdict.publishes and verdict.marks.writes:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")

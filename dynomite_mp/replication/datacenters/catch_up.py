@@ -17,6 +17,7 @@ value already has.
 
 Invariants:
 - positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
+- a page is merged only in a form that the datastore can read, because its marks and positions claim the values;
 - a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
   catch up. If the source cannot do that either, an operator decides;
 - keys without a position leave the shard only if no datacenter has followed its log, or by an operator's order. They
@@ -27,17 +28,17 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFetch, RemoteStatus, RemoteValues
-from dynomite_mp.replication.copy import FULL, Cursor, Pass
+from dynomite_mp.replication.copy import FULL, Pass
 from dynomite_mp.replication.datacenters import old_keys
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
@@ -56,31 +57,6 @@ PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
 """It also follows a scan of all keys, for the marks of the deleted ones."""
 Sources = dict[Shipper, RemoteStatus]
-
-
-@dataclass(slots=True)
-class Round:
-    """One catch-up. Only that of an empty shard has several sources."""
-
-    mode: Mode
-    sources: deque[tuple[Shipper, tuple[str, int]]]
-    logged: Seen | None
-    """After a notice: the writes that are left to the logs. The shard's positions then stay as they are."""
-    passes: deque[Pass] = field(default_factory=deque)
-    has_keys: bool | None = None
-    is_full: bool = False
-    keeps_keys: bool = False
-    """The shard has keys from an earlier source, of which these sources know nothing."""
-    results: dict[int, Seen] = field(default_factory=dict)
-    floor: Seen = field(default_factory=dict)
-    cursor: Cursor = 0
-    own_after: int = 0  # where the scan of this shard's keys goes on
-    fetch: RemoteFetch | None = None
-    index: int = 0
-    arrived: dict[int, RemoteValues] = field(default_factory=dict)
-    moved_ms: float = 0.0
-    failures: int = 0
-    notices: dict[int, int] = field(default_factory=dict)
 
 
 class CatchUp:
@@ -402,7 +378,8 @@ class CatchUp:
         shipper, (_, term) = own.sources[0]
         have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._env.host.nonce()
         cursor, which = 0 if keys else own.cursor, own.passes[0].which
-        own.fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
+        fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
+        own.fetch = fetch._replace(is_portable=own.is_portable)
         own.index, own.arrived, own.moved_ms = 0, {}, self._env.now_ms
         self._send(own, own.fetch)
 
@@ -431,6 +408,15 @@ class CatchUp:
         if own is None or own.fetch is None or own.index not in own.arrived:
             return None
         return own.sources[0][0].remote.place, own.arrived[own.index].seen if own.has_keys else None
+
+    def try_page(self, executor: Executor) -> Job[bool]:
+        """Return whether the next page can be taken. After a refusal, the catch-up asks for ordinary commands."""
+        own = self._round
+        assert own is not None
+        values = [write for _, writes, _ in own.arrived[own.index].rows for write in writes]
+        if not (own.is_portable or (yield from executor.accepts(values))):
+            own.is_portable, own.fetch = True, None
+        return own is self._round and own.fetch is not None
 
     def take_page(self) -> Page | None:
         """The caller's transaction merges the page and stores its origins. If it fails, this leader's term ends."""

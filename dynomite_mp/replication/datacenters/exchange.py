@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
@@ -268,9 +268,13 @@ class Exchange:
             return False
         return page[1] is None or self.history.is_ready(page[0], page[1], may_skip=False)
 
-    def merge_page(self) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
-        if (page := self.catch_up.take_page()) is None:
+    def merge_page(self, executor: Executor) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
+        if not (yield from self.catch_up.try_page(executor)) or (page := self.catch_up.take_page()) is None:
             return None
+        if page.mode is Mode.ADDS:
+            rows = page.values.rows
+            missing = set((yield from self._copy.datastore.missing([row[0] for row in rows])))
+            page = page._replace(values=page.values._replace(rows=[row for row in rows if row[0] in missing]))
         values, history, marks = page.values, self.history, {}
         if page.has_history:
             yield from history.read(page.place, values.seen, may_skip=False)

@@ -21,6 +21,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
 
 PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
+PAGE_BYTES_MOST = 4 * PAGE_BYTES  # of the values in the datastore's memory
 
 
 @dataclass(slots=True)
@@ -68,9 +69,9 @@ class Supplier:
         yield from copy.datastore.pause()
         cursor, found = scan.cursor, dict[bytes, Marks]()
         if any(copy.log.index(copy.log.last) for _ in range(2)):  # otherwise an empty page shows the progress
-            cursor, found = yield from self._keys(scan)
-        keys = list(filter(env.host.keys_in(remote), found))
-        writes: list[Write] = yield from copy.datastore.values(keys, False, env.wall_ms())
+            cursor, found = yield from self._small_page(scan)
+        keys = list(found)
+        writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms())
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
@@ -87,6 +88,19 @@ class Supplier:
         scan.page_keys = next_page_keys(scan.page_keys, writes, PAGE_KEYS_MOST, PAGE_BYTES)
         self._uncommitted.append((copy.log.last, scan.member, remote.name, page))
         self.on_commit()
+
+    def _small_page(self, scan: Scan) -> Job[tuple[Cursor | None, dict[bytes, Marks]]]:
+        """List fewer keys from the same cursor until their values are small enough. The last page does not predict the
+        next one, because the changed keys are sorted, and large values often share a prefix."""
+        owns = self._env.host.keys_in(self._positions.remote[scan.fetch.place].shard)
+        while True:
+            cursor, found = yield from self._keys(scan)
+            keys = list(filter(owns, found))
+            may_shrink = len(keys) > 1 and scan.page_keys > 1 and not scan.fetch.keys
+            count = (yield from self._copy.datastore.fitting(keys, PAGE_BYTES_MOST)) if may_shrink else len(keys)
+            if count == len(keys):
+                return cursor, {key: found[key] for key in keys}
+            scan.page_keys = max(1, min(count, scan.page_keys // 2))
 
     def _keys(self, scan: Scan) -> Job[tuple[Cursor | None, dict[bytes, Marks]]]:
         """Return the next cursor, and the keys of the page."""

@@ -375,7 +375,7 @@ class Batches:
         """An entry with the next page of a catch-up from another datacenter."""
         assert self._exchange is not None
         batch = Batch(self._env.host.wall_us())
-        if found := (yield from self._exchange.merge_page()):
+        if found := (yield from self._exchange.merge_page(self._executor)):
             batch.arrivals, page, merged = found
             for writes, reply, source in merged:
                 batch.add(self._executor.prepare_writes(writes), 0, 0, page.values.clock, reply, source)

@@ -4,7 +4,9 @@ import copy
 
 import pytest
 
+from dynomite_mp.datastore.redis import store
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
@@ -235,3 +237,63 @@ def test_a_rename_survives_the_return_of_a_datacenter_that_has_lost_its_log():
     world.run(3)
     settled(world)
     assert [stored(side, key) for side in (one, other) for key in ("{k}old", "{k}new")] == [None, b"v"] * 2
+
+
+@pytest.fixture
+def portable_values(monkeypatch):
+    """The simulator's DUMP is no RDB, so without this no value could travel as ordinary commands."""
+    monkeypatch.setattr(store, "plain_value", lambda dump, **_: dump)
+
+
+@pytest.mark.usefixtures("portable_values")
+def test_an_older_datastore_has_every_value_when_its_catch_up_ends(monkeypatch):
+    world, one, other = datacenters(limits=SHORT_LOG)
+    keys = [f"k{number}" for number in range(60)]
+    write(one, *(f"RPUSH {key} {'a' * 500}" for key in keys))
+    settled(world)
+    execute = type(other.store).execute
+
+    def refusing(own, words, now_ms):
+        is_refused = own is other.store and words[0] == b"RESTORE"
+        return b"-ERR DUMP payload version or checksum are wrong\r\n" if is_refused else execute(own, words, now_ms)
+
+    monkeypatch.setattr(type(other.store), "execute", refusing)
+    FAULTS["new_machine"](world, other)()
+    assert world.run(20, lambda: getattr(leader(other), "exchange", None) and leader(other).readable)
+    assert all(stored(other, key) for key in keys)
+    heal = isolate(one)
+    write(one, *(f"RPUSH {key} b" for key in keys))
+    write(other, "RPUSH k0 c")
+    overflow(one)
+    heal()
+    settled(world)
+    assert [len(stored(other, key)) for key in keys] == [3] + [2] * 59
+
+
+@pytest.mark.usefixtures("portable_values")
+def test_datacenters_that_first_meet_exchange_values_that_are_too_large_for_restore(monkeypatch):
+    monkeypatch.setattr(store, "LARGEST_BYTES", 100)
+    world = World(0, 1, remote=[(1, 1)])
+    for machine in world.machines.values():
+        for key in (b"both", machine.datacenter.encode()):
+            machine.store.execute([b"RPUSH", key, machine.member.encode(), b"x" * 90], UNIX_START_US // 1000)
+    world.start()
+    settled(world)
+    assert [len(stored(machine, key)) for key in ("both", "dc1", "dc2")] == [2, 2, 2]
+
+
+def test_a_page_stays_small_where_large_values_follow_small_ones(monkeypatch):
+    sizes, next_page_keys = [], supplier.next_page_keys
+
+    def noting(count, page, *limits):
+        sizes.append(sum(len(write[3]) for write in page))
+        return next_page_keys(count, page, *limits)
+
+    monkeypatch.setattr(supplier, "next_page_keys", noting)
+    world, one, other = datacenters(limits=SHORT_LOG)
+    heal = isolate(one)
+    write(one, *(f"SET a{number} v" for number in range(16)), *(f"SET b{at} {'x' * 600_000}" for at in range(12)))
+    overflow(one)
+    heal()
+    settled(world)
+    assert 600_000 < max(sizes) < 3 << 20
