@@ -3,6 +3,7 @@ the merging of what those shards send. A catch-up gets the writes that no log ca
 
 Invariants:
 - only committed entries leave, and only with the writes of this datacenter's own clients;
+- after a start, no entry leaves before the positions of all reachable receivers have been compared with the log;
 - an entry is merged only behind the one before it, or behind a catch-up that has covered that one;
 - an entry is merged behind those of a third datacenter that it had seen, while that one can be reached;
 - the log keeps an entry until every other datacenter's entries show that it has been seen there, or the log is full;
@@ -199,7 +200,17 @@ class Exchange:
             self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
             if self._copy.origins.get(status.origin, 0) < missed or self.catch_up.coming or self._fork is not None:
                 return True
+        return self._is_meeting
+
+    @property
+    def _is_meeting(self) -> bool:
+        """Whether this node has just started, and has yet to hear a shard that may be running."""
         return self._env.now_ms < MEET_SILENCES * self._env.limits.silence_ms and self.catch_up.may_hear_more()
+
+    @property
+    def _may_send(self) -> bool:
+        """Only one of two receivers may know of a rollback. The other would take the new numbers for the lost ones."""
+        return bool(self.origin) and not (len(self.shippers) > 1 and self._is_meeting)
 
     def on_commit(self, *, is_urgent: bool) -> None:
         """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
@@ -211,10 +222,10 @@ class Exchange:
 
     def ship(self) -> None:
         has_work = any(one.status and (one.has_unsent or not one.is_current) for one in self.shippers)
-        if has_work and (origin := self.origin):
+        if has_work and self._may_send:
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
-                shipper.ship(origin, current)
+                shipper.ship(self.origin, current)
 
     @property
     def has_unsent(self) -> bool:
@@ -259,7 +270,7 @@ class Exchange:
         """Return a short job that makes no entry."""
         if job := self.catch_up.next_job() or self.history.next_job():
             return job
-        return self._supplier.next_job(self._clock) if self.origin and not self.is_filling else None
+        return self._supplier.next_job(self._clock) if self._may_send and not self.is_filling else None
 
     @property
     def has_page(self) -> bool:

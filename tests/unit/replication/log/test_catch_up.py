@@ -297,3 +297,21 @@ def test_a_page_stays_small_where_large_values_follow_small_ones(monkeypatch):
     heal()
     settled(world)
     assert 600_000 < max(sizes) < 3 << 20
+
+
+def test_a_rollback_that_only_the_slower_of_two_receivers_knows_of_leaves_all_equal():
+    world, one, knowing, other = datacenters(3)
+    write(one, "SET first v")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    restart = FAULTS["kill"](world, other)
+    write(one, "SET lost v")
+    world.run(0.3)
+    one.kill()
+    one.store.keys, one.disks = keys, disks
+    world.stall([knowing.member], [one.member, other.member], 0.7)
+    restart()
+    one.start()
+    world.run(5)
+    settled(world)
+    assert [stored(side, "lost") for side in (one, knowing, other)] == [b"v"] * 3
