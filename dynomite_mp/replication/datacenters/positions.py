@@ -116,13 +116,14 @@ class Positions:
         return {one: max(last, origins.get(slot(Slot.RANGE, one, source), 0)) for one, last in found.items()}
 
     def seen(self, origins: Mapping[int, int]) -> Seen:
-        """Return Entry.seen."""
+        """Return Entry.seen. During a catch-up, it also says which writes the copied values may have."""
         found = remote_origins(origins)
+        copied = {own: origins[own] for one in found if origins.get(own := slot(Slot.COPIED, one), 0) > found[one]}
         if HAS_RANGES in origins:
             slots = ((slot(Slot.RANGE, one, place), last) for one, last in found.items() for place in self.remote)
             if ranges := {own: origins[own] for own, last in slots if origins.get(own, 0) > last}:
-                return {**found, **ranges, HAS_RANGES: 1}
-        return found
+                return {**found, **copied, **ranges, HAS_RANGES: 1}
+        return found | copied
 
     def ranges(self) -> list[tuple[Callable[[bytes], bool], Seen]]:
         """Return the positions that only some keys have, each with the test for those keys."""
@@ -189,6 +190,9 @@ class Positions:
             seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
             self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
         copied = {one: last for one in remote_origins(origins) if (last := origins.get(slot(Slot.FLOOR, one), 0))}
+        # The log may have dropped the first pages of a catch-up, and the positions have risen only with the last.
+        paged = ((one, last, self._floor[1].get(slot(Slot.COPIED, one), 0)) for one, last in self.now(place).items())
+        copied = joined(copied, {one: min(last, most) for one, last, most in paged if most and not is_base(most)})
         return self.shared(place, joined(self._floor[1], copied))
 
     def may_have_copied(self, origin: int, number: int) -> bool:

@@ -275,6 +275,11 @@ class Outage:
         for machine in self.world.machines.values():
             for replica in machine.node.replicas.values() if machine.node else ():
                 stuck = replica.diagnosis() or replica.remote_diagnosis()
+                lost = stuck.choices[0].lost if stuck and stuck.choices and not replica.diagnosis() else ()
+                if lost and not any(self.world.machines[one].node for one in lost):  # it excuses no further write
+                    self.note("the operator gives up", *lost)
+                    machine.happen(machine._life, machine.node.decide, Decide(lost))
+                    return
                 if stuck and stuck.choices and stuck.choices[0].leader and recovery_rows(machine.node):
                     self.note("the operator chooses", machine.member, stuck)
                     machine.happen(machine._life, machine.node.decide, _order(stuck.choices[0]))

@@ -11,6 +11,7 @@ import hiredis
 
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.links.peer_link import BACKOFF_MAX_MS
@@ -58,7 +59,7 @@ def _plain(value):
 def send(machine, asked, level, done):
     """`done(outcome, reply)`."""
     if isinstance(asked, Transaction):
-        keys = list(dict.fromkeys(key_of(words) for words in asked.commands))
+        keys = list(dict.fromkeys(key for words in asked.commands for key in frame_keys(request(*words)).keys))
         command, is_write = (
             transactions.unit(keys, transactions.PLAIN, [request(*words) for words in asked.commands]),
             True,
