@@ -71,7 +71,9 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
         return Verdict(not (news or new_value or unnamed or items or value))
-    if not (news or new_value):
+    # The key may lack a write that the shard's vector claims. Its value must not be the answer to the source's request.
+    is_lacking = is_wanted and not (unnamed or items) and window.awaits_value(seen.get(own, 0))
+    if not (news or new_value or is_lacking):
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
             return Verdict(publishes=is_wanted)
         is_kept = bool(is_wanted or unnamed or items or value)
