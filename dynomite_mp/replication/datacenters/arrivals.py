@@ -264,6 +264,8 @@ class Arrivals:
         for is_portable in (False, True):
             keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]
             values = by_first_key((yield from datastore.values(keys, is_portable, self._merger.now_ms)))
+            if keys:
+                yield from datastore.verify()
             now = self._host.wall_us()  # a key may have expired just before it was read
             for key, own in values.items():
                 contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains

@@ -2,7 +2,7 @@
 
     the value has no write that the key lacks            it is ignored
     the source has skipped a write, has asked for its    it is ignored, and the source gets the key's value
-      result, and names no write that the key lacks
+      result, and has no later write
     the key has no write that the value lacks            the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
@@ -60,13 +60,13 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
     is_wanted, seen = bool(theirs.wish), joined(page.values.seen, theirs.contains)
-    is_stale = is_wanted and page.mode is Mode.MERGES and _has_skipped_writes(theirs, floor, ours, window)
+    skipped = _last_skipped(theirs, floor, ours, window) if is_wanted and page.mode is Mode.MERGES else 0
     theirs.contains, theirs.wish = seen, 0
-    if not is_stale:
+    if not skipped:
         theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:
         return Verdict(True, theirs, publishes=is_wanted)
-    news, new_value = theirs.unseen(mine), theirs.unseen_value(mine)
+    news, new_value = theirs.unseen(mine), 0 if skipped else theirs.unseen_value(mine)
     unnamed, items = ours.unseen(seen), window.unseen(0, seen)
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
@@ -80,6 +80,8 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
         return Verdict(not is_kept, publishes=is_kept)
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
+    if news and skipped > max(mark.clock for mark in news):
+        return Verdict(False, kept, publishes=True)
     if not (unnamed or items):
         if not news and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
             return Verdict(False, kept)
@@ -93,9 +95,12 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
     return Verdict(max((mark.clock for mark in news), default=0) > latest, kept, publishes=True)
 
 
-def _has_skipped_writes(theirs: Marks, floor: Seen, ours: Marks, window: KeyWindow) -> bool:
-    """A shard that cannot repeat a write, such as RENAME, asks for its result. Until that arrives, the shard's vector
+def _last_skipped(theirs: Marks, floor: Seen, ours: Marks, window: KeyWindow) -> int:
+    """Return the clock of the last write that the source has skipped: 0 if there is none, and 1 if it is unknown.
+
+    A shard that cannot repeat a write, such as RENAME, asks for its result. Until that arrives, the shard's vector
     claims the write, and only the key's marks show that the value lacks it."""
     applied = joined(joined(floor, theirs.contains), {origin: mark.number for origin, mark in theirs.writes.items()})
-    is_unrepeated = any(item.write[0] == RELOAD for item in window.unseen(0, applied))
-    return is_unrepeated or not theirs.writes or bool(ours.unseen(applied))
+    clocks = [item.clock for item in window.unseen(0, applied) if item.write[0] == RELOAD]
+    clocks += [max(mark.clock, 1) for mark in ours.unseen(applied)]
+    return max(clocks, default=0 if theirs.writes else 1)

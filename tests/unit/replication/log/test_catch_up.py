@@ -290,7 +290,7 @@ def test_a_page_stays_small_where_large_values_follow_small_ones(monkeypatch):
         return next_page_keys(count, page, *limits)
 
     monkeypatch.setattr(supplier, "next_page_keys", noting)
-    world, one, other = datacenters(limits=SHORT_LOG)
+    world, one, _ = datacenters(limits=SHORT_LOG)
     heal = isolate(one)
     write(one, *(f"SET a{number} v" for number in range(16)), *(f"SET b{at} {'x' * 600_000}" for at in range(12)))
     overflow(one)
@@ -315,3 +315,21 @@ def test_a_rollback_that_only_the_slower_of_two_receivers_knows_of_leaves_all_eq
     world.run(5)
     settled(world)
     assert [stored(side, "lost") for side in (one, knowing, other)] == [b"v"] * 3
+
+
+@pytest.mark.parametrize("has_conflict", [False, True])
+def test_a_rename_survives_an_earlier_value_that_only_a_catch_up_delivers(has_conflict, monkeypatch):
+    world, one, other = datacenters(limits=SHORT_LOG)
+    write(other, "SET {k}new earlier", "RENAME {k}new k")
+    assert world.run(1, lambda: stored(one, "k"))
+    world.run(0.05)  # it has asked for the result, and the partition holds up the answer
+    heal = isolate(one)
+    write(other, *["SET k concurrent"] * has_conflict)
+    write(one, "SET {k}new later", "RENAME {k}new k")
+    overflow(other)
+    with monkeypatch.context() as slow:  # the RENAME arrives before the page is read
+        slow.setattr(supplier.Supplier, "next_job", lambda *_: None)
+        heal()
+        world.run(1.5)
+    settled(world)
+    assert stored(one, "k") == b"later"
