@@ -358,8 +358,8 @@ _LATER: tuple[Row, ...] = (
     ("sentinel_subscriptions", "-ERR dynomite-mp: the Sentinel port takes 256 subscriptions of 256 bytes; use fewer"),
     (
         "other_placement",
-        "-ERR dynomite-mp: this node has another hash, hash_tag or data_store than the cluster, or another node's "
-        "datastore, and nothing was executed; see dynomite-mp status",
+        "-ERR dynomite-mp: this node has another hash, hash_tag, data_store or databases than the cluster, or another "
+        "node's datastore, and nothing was executed; see dynomite-mp status",
         NOT_YET | Fate.AWAY,
     ),
     (

@@ -60,6 +60,8 @@ class Checkpoint:
             CREATE TABLE IF NOT EXISTS state (name TEXT PRIMARY KEY, value BLOB);
             CREATE TABLE IF NOT EXISTS copied (source TEXT, offset INTEGER, database INTEGER, key BLOB);
             CREATE TABLE IF NOT EXISTS imported (database INTEGER, key BLOB, PRIMARY KEY (database, key)) WITHOUT ROWID;
+            CREATE TABLE IF NOT EXISTS scanned
+                (database INTEGER, key BLOB, digest INTEGER, PRIMARY KEY (database, key)) WITHOUT ROWID;
             CREATE INDEX IF NOT EXISTS copied_by_offset ON copied (source, offset);
         """)
 
@@ -112,8 +114,21 @@ class Checkpoint:
     def is_imported(self, name: Name) -> bool:
         return bool(self._tables.execute("SELECT 1 FROM imported WHERE database = ? AND key = ?", name).fetchone())
 
-    def imported(self, database: int) -> Iterator[bytes]:
-        return (key for (key,) in self._tables.execute("SELECT key FROM imported WHERE database = ?", (database,)))
+    # ---- keys that an import by scans has found, with the digests of the values that it has copied
+
+    def scanned(self, database: int) -> Iterator[bytes]:
+        return (key for (key,) in self._tables.execute("SELECT key FROM scanned WHERE database = ?", (database,)))
+
+    def digest_of(self, name: Name) -> int | None:
+        row = self._tables.execute("SELECT digest FROM scanned WHERE database = ? AND key = ?", name).fetchone()
+        return row[0] if row else None
+
+    def set_digest(self, name: Name, digest: int | None) -> None:
+        """None forgets the key. Nothing is committed, because such an import does not resume."""
+        if digest is None:
+            self._tables.execute("DELETE FROM scanned WHERE database = ? AND key = ?", name)
+        else:
+            self._tables.execute("INSERT OR REPLACE INTO scanned VALUES (?, ?, ?)", (*name, digest))
 
     # ---- keys that an import has read at a later offset than it has applied
 

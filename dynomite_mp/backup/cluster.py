@@ -179,6 +179,12 @@ class Cluster:
             usage["evicted_keys"] if usage["evicts"] else None,
         )
 
+    def runs_log(self) -> bool:
+        """Return whether the nodes run the replication log, so that each datastore has a stored position."""
+        health = admin_document(self._access, self._admin(self.contact), "GET", "/health/cluster")
+        shards = (shard for dc in health["datacenters"] for shard in dc["shards"])
+        return any(row["role"] == "leader" for shard in shards for row in shard["replicas"])
+
     def now_ms(self) -> int:
         """Return the time by the median clock of this datacenter's nodes. It is late by the time of one answer."""
         if self._clock_offset_ms is None:

@@ -3,7 +3,7 @@
     each primary --PSYNC--> spool --snapshot--> load --> cluster
                               '----stream-----> replay --^
 
-A source that forbids PSYNC is compared with the cluster again and again, and what differs is copied.
+A source that forbids PSYNC is compared with the cluster again and again, and what it has changed is copied.
 
 Invariant: a source that has restarted never replaces keys of the cluster, which may then have their only copy.
 """
@@ -31,6 +31,7 @@ from dynomite_mp.backup.source import Endpoint, Source, find_sources
 from dynomite_mp.backup.spool import Spool
 from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.errors import BackupError
+from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 IDLE_S: Final = 0.02
 SAMPLE_S: Final = 0.25
@@ -39,6 +40,7 @@ FULL_SYNCS: Final = 3
 SAMPLED_KEYS: Final = 1000
 RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
 CLOCK_SKEW_MS: Final = 5000
+NOT_COPIED: Final = -1  # in place of a digest; hash() never returns it
 CHECK_THE_SOURCE: Final = "it may have restarted, so check that it has all its keys; then begin again with"
 
 
@@ -83,10 +85,10 @@ class Importer:
             return
         known_ids = {name for one in self._datastores.values() for name in one.ids}
         for source in self._sources:
-            if known_ids.isdisjoint(source.ask(RedisServer.run_ids)) and source.ask(RedisServer.has_position):
+            is_unknown = known_ids.isdisjoint(source.ask(RedisServer.run_ids))
+            if is_unknown and (not self._target.cluster.runs_log() or source.ask(RedisServer.has_position)):
                 raise BackupError(
-                    f"{source.server.connection.name} is the datastore of a node, and may be that of {unknown[0]},"
-                    " which does not report its datastore",
+                    f"{source.server.connection.name} may be the datastore of {unknown[0]}, which does not report one",
                     "start that node; if you do want these keys, import an RDB file of the source",
                 )
 
@@ -281,12 +283,14 @@ class Importer:
                 ):
                     yield source, batch
                     self._progress.advance(len(batch))
-        if present is None:
-            return
-        self._progress.begin(f"{phase}: looking for extra keys", total)
+        if present is not None:
+            self._progress.begin(f"{phase}: looking for extra keys", total)
+            yield from self._extra(present)
+
+    def _extra(self, present: Callable[[int], Iterator[bytes]]) -> Iterator[tuple[Source, Batch]]:
         for database in self._options.databases(range(self._target.databases)):
             keys = present(database)
-            while page := [key for _, key in zip(range(most), keys, strict=False)]:
+            while page := list(itertools.islice(keys, self._progress.batch_keys)):
                 yield from (
                     (source, batch) for source in self._sources if (batch := self._absent(source, database, page))
                 )
@@ -330,30 +334,52 @@ class Importer:
         comparison.check_libraries(self._libraries())
         return comparison
 
-    def _run_id(self, source: Source) -> str | None:
-        return source.ask(lambda server: server.info("server").get("run_id"))
+    def _run_ids(self, source: Source) -> tuple[str | None, str | None]:
+        """A replica loses its keys when its primary restarts."""
+        told = source.ask(lambda server: server.info("server") | server.info("replication"))
+        return told.get("run_id"), told.get("master_replid") if told.get("role") == "slave" else None
+
+    def _is_flushed(self, source: Source, database: int, flushes: dict[Source, object]) -> bool:
+        """Compare with the counts in `flushes`, and update them. Without counts, only an empty database tells."""
+        before, flushes[source] = flushes[source], source.ask(RedisServer.flush_counts)
+        return not source.ask(RedisServer.sizes).get(database) if before is None else before != flushes[source]
+
+    def _copy_changes(self, batch: Batch, differing: Batch, checkpoint: Checkpoint) -> None:
+        """Write only what the source has changed. Any other difference may be the write of a client that has moved."""
+        failed, changed = self._target.tally.failed, []
+        for entry in differing:
+            if checkpoint.digest_of((entry.database, entry.key)) != _digest(entry):
+                changed.append(entry)
+            elif entry.dump:
+                failed.add_key(entry.database, entry.key, "it has changed in the cluster, and not at the source")
+        before = failed.count
+        self._target.write([changed])
+        doubtful = {entry.key for entry in changed if failed.count > before}
+        for entry in batch:
+            checkpoint.set_digest((entry.database, entry.key), NOT_COPIED if entry.key in doubtful else _digest(entry))
 
     def _copy_by_scans(self, checkpoint: Checkpoint) -> None:
         """This saves no checkpoint: a restarted importer must not overwrite a cluster whose clients have moved."""
-        run_ids = {source: self._run_id(source) for source in self._sources}
+        run_ids = {source: self._run_ids(source) for source in self._sources}
+        flushes: dict[Source, object] = {source: source.ask(RedisServer.flush_counts) for source in self._sources}
         self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
-        merges = self._options.merges
         while not is_last:
             began_s, idle_s = time.monotonic(), self._cut_over.idle_s
             is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
             self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
-            differing = 0
-            for source, batch in self._expected("copying", checkpoint.imported if merges else self._cluster_keys):
-                if merges:  # the import deletes only keys that the source has had
-                    checkpoint.add_imported((entry.database, entry.key) for entry in batch if entry.dump)
-                    batch = [entry for entry in batch if checkpoint.is_imported((entry.database, entry.key))]
+            differing, is_confirmed = 0, False
+            for source, batch in self._expected("copying", checkpoint.scanned):
                 entries = [entry for entry, _ in comparison.differing(batch)]
-                if entries and self._run_id(source) != run_ids[source]:
-                    again = "--merge" if merges else "--replace"
+                if entries and self._run_ids(source) != run_ids[source]:
+                    again = "--merge" if self._options.merges else "--replace"
                     name = source.server.connection.name
-                    raise BackupError(f"{name} has a new run_id", f"{CHECK_THE_SOURCE} {again}")
-                self._target.write([entries])
+                    raise BackupError(f"{name} or its primary has a new run_id", f"{CHECK_THE_SOURCE} {again}")
+                deletes = not all(entry.dump for entry in entries)
+                if deletes and self._is_flushed(source, batch[0].database, flushes) and not is_confirmed:
+                    self._loader.confirm_flush(sum(len(gone) for _, gone in self._extra(checkpoint.scanned)))
+                    is_confirmed = True
+                self._copy_changes(batch, entries, checkpoint)
                 differing += len(entries)
             for source in self._sources:
                 source.check_slots()
@@ -366,3 +392,7 @@ class Importer:
             self._cut_over.on_following()
             self._cut_over.requested.wait(0 if is_last else PASS_PAUSE_S)
         self._refuse_stale_sources()
+
+
+def _digest(entry: RdbEntry) -> int | None:
+    return hash((entry.dump, entry.expires_ms)) if entry.dump else None

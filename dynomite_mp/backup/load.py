@@ -208,10 +208,15 @@ class Loader:
                 self.progress.advance(count)
 
     def follow_flush(self, databases: Sequence[int], is_doomed: Callable[[int, bytes], bool]) -> None:
-        """Repeat a flush of the source. Clients may have moved to the cluster without anybody ending the import."""
+        """Repeat a flush of the source."""
         selected, pattern = self.options.databases(databases), self.options.pattern
         names = ((database, key) for database in selected for key in self.target.keys(database, pattern))
-        if count := sum(itertools.starmap(is_doomed, names)):
+        self.confirm_flush(sum(itertools.starmap(is_doomed, names)))
+        self.clear(databases, is_doomed)
+
+    def confirm_flush(self, count: int) -> None:
+        """Clients may have moved to the cluster without anybody ending the import."""
+        if count:
             step = f"delete {count:,} keys of {self.target.cluster}"
             if not self.options.replaces:
                 raise BackupError(
@@ -219,7 +224,6 @@ class Loader:
                     "if no client uses the cluster yet, run the command with --replace",
                 )
             self._confirm(f"{step}, because the source was flushed")
-        self.clear(databases, is_doomed)
 
     def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:
         """Return what would be written, and the step that would cost keys of the cluster, or ""."""

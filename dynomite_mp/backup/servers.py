@@ -117,6 +117,13 @@ class RedisServer:
             cursor, keys = self.page(database, cursor or b"0", pattern)
             yield from keys
 
+    def flush_counts(self) -> dict[bytes, bytes] | None:
+        """Return how often each command that empties a database has run, or None if the server does not tell."""
+        (text,) = self.connection.pipeline([("INFO", "commandstats")])
+        if not (isinstance(text, bytes) and b"cmdstat_" in text):
+            return None
+        return dict(re.findall(rb"cmdstat_(flushall|flushdb|swapdb):calls=([1-9]\d*)", text))
+
     def has_position(self) -> bool:
         """Return whether a node has stored the position of a replication log here. This may scan all keys."""
         cursor, keys = b"", list[bytes]()

@@ -40,6 +40,8 @@ def recover(
     wait_s: float, yes: bool,
 ) -> None:  # fmt: skip
     """Show stuck shards and topology changes, what they wait for, and what each choice gives up. Then choose."""
+    if not all(name.strip() for nodes in (*lost, elect) if nodes is not None for name in nodes.split(",")):
+        raise click.UsageError("the name of a node is empty; give HOST or HOST:PORT")
     if sum(map(bool, (lost, elect, accept_loss, restored))) > 1:
         raise click.UsageError("give only one of --lost, --elect, --accept-loss and --restored")
     config = load(conf)

@@ -649,7 +649,8 @@ class Config:
     @property
     def leaves_databases(self) -> bool:
         """Whether the datastore may have databases that belong to another application."""
-        return self.datastore is not None and self.databases < SETTINGS["databases"].default_value()
+        is_external_redis = self.datastore is not None and self.data_store is DataStore.REDIS
+        return is_external_redis and self.databases < SETTINGS["databases"].default_value()
 
     def peer_timeout_ms(self, *, same_datacenter: bool, write: bool) -> int:
         """Deadline of a request to a peer."""

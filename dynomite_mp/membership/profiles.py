@@ -21,6 +21,16 @@ PLACEMENT: Final = ("data_store", "hash", "hash_tag")
 Placement = tuple[str, ...]
 
 
+class Databases(NamedTuple):
+    served: int = 0
+    leaves_others: bool = False
+    """The other databases of the datastore may belong to another application."""
+
+    def conflicts_with(self, other: "Databases") -> bool:
+        """Return whether one node would replicate into a database that the other one must not change."""
+        return self.served != other.served and min(self, other).leaves_others
+
+
 class Profile(NamedTuple):
     address: str
     place: str
@@ -33,6 +43,7 @@ class Profile(NamedTuple):
     """The id of its datastore under `servers`, if that has answered."""
     has_used_datastore: bool = False
     """The node has stored keys at the address that `servers` now has."""
+    databases: Databases = Databases()
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(self))
@@ -43,11 +54,13 @@ def profile_in(packed: bytes) -> Profile | None:
     try:
         address, place, placement, is_sharded, has_keys, *more = msgpack.unpackb(packed)
         datastore, has_used, *_ = more or ("", False)
+        served, leaves_others, *_ = more[2] if more[2:] else Databases()
+        databases = Databases(int(served), bool(leaves_others))
         own = tuple(map(str, placement))[: len(PLACEMENT)]
     except (ValueError, TypeError):
         return None
     found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys), str(datastore), bool(has_used))
-    return found if len(own) == len(PLACEMENT) else None
+    return found._replace(databases=databases) if len(own) == len(PLACEMENT) else None
 
 
 def is_name(host: str) -> bool:
@@ -86,6 +99,22 @@ def outvoted_by(own: Placement, has_keys: bool, peers: Collection[Profile]) -> P
     sizes, with_keys = Counter(group for group, _ in groups), {group for group, has in groups if has}
     ranks = {group: (group in with_keys, size) for group, size in sizes.items()}
     return next((one for one in peers if difference(own, one) and ranks[one.placement] >= ranks[own]), None)
+
+
+def database_conflict(own: Databases, other: Profile) -> str:
+    theirs = other.databases
+    return f"databases is {theirs.served} there, and {own.served} here" if own.conflicts_with(theirs) else ""
+
+
+def outvoted_on_databases(own: Databases, has_keys: bool, peers: Collection[Profile]) -> Profile | None:
+    """The same as `outvoted_by`. But in a tie, fewer databases prevail, because the keys are where they belong."""
+    nodes = [*((one.databases, one.has_keys) for one in peers), (own, has_keys)]
+
+    def rank(side: Databases) -> tuple[bool, int, int]:
+        with_keys = [has for databases, has in nodes if not side.conflicts_with(databases)]
+        return any(with_keys), len(with_keys), -side.served
+
+    return next((one for one in peers if own.conflicts_with(one.databases) and rank(one.databases) > rank(own)), None)
 
 
 def datastore_owner(own_ids: Collection[str], has_used: bool, peers: Collection[Profile]) -> Profile | None:

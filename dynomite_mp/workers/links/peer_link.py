@@ -31,7 +31,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import REFUSED, LagRow, PeerRow, shortened
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.membership.places import contradiction
-from dynomite_mp.membership.profiles import Profile, difference, is_name, other_member, profile_in
+from dynomite_mp.membership.profiles import Profile, database_conflict, difference, is_name, other_member, profile_in
 from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_BATCHES,
@@ -277,7 +277,9 @@ class PeerLink:
             raise Refusal(why)
         self.profile = profile
         self.on_profile()
-        if profile is not None and (why := difference(SECURITY.placement, profile)):
+        if profile is None:
+            return
+        if why := difference(SECURITY.placement, profile) or database_conflict(SECURITY.databases, profile):
             raise Refusal(why)
 
     def _hear_greeting(self, conn: PeerOutConn, reply: bytes) -> bool:

@@ -18,7 +18,7 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientAuth, PeerTls
 from dynomite_mp.ipc.bulletin import CertificateRow
 from dynomite_mp.ipc.counters import SlabWriter
-from dynomite_mp.membership.profiles import PLACEMENT, Placement
+from dynomite_mp.membership.profiles import PLACEMENT, Databases, Placement
 from dynomite_mp.protocol.dnode.introduction import Claim, ClusterIdentity, Refusal
 from dynomite_mp.workers.links import tls_failures
 from dynomite_mp.workers.links.tls_layer import TlsLayer
@@ -84,6 +84,7 @@ class LinkSecurity:
         self.generation = 0
         """Rises when anything changes that links between nodes depend on."""
         self.placement: Placement = ("",) * len(PLACEMENT)
+        self.databases = Databases()
         self.profile: Callable[[], bytes] | None = None
         """Returns what a process that accepts peers tells them about this node."""
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()
@@ -100,6 +101,7 @@ class LinkSecurity:
         old, self.credentials, self._slab = self.credentials, credentials, slab
         place = config.datacenter, config.rack
         self.placement = config.data_store.name.lower(), config.hash, config.hash_tag.decode("latin-1")
+        self.databases = Databases(config.databases, config.leaves_databases)
         identity = ClusterIdentity(credentials.cluster_names, credentials.cluster_keys, place)
         self._contexts = {}
         was, now = ((one.peers and one.peers.trust, one.peer_tls) for one in (old, credentials))

@@ -19,8 +19,17 @@ from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.releases import LAST
 
 TOPIC = "deploy"
-TITLE = "a new release has the hash of Redis Cluster, and an upgrade keeps the hash that a cluster has"
+TITLE = "a new release has the hash of Redis Cluster, an upgrade keeps the hash, and maxmemory fits the pod"
 SHORT = ""
+MEMORY_LIMITS = (
+    ("", [], None),
+    ("1.5Gi", [], 1 << 30),
+    ("2G", [], 1_500_000_000 - (128 << 20)),
+    ("200Mi", ["resources.requests.memory=200Mi"], 50 << 20),
+    ("1Gi", ["settings.datastore_maxmemory_bytes=100mb"], "100mb"),
+    ("1Gi", ["settings.datastore_engine=lmdb"], None),
+    ("1Gi", ["settings.data_store=memcache", "auth.enabled=false"], None),
+)
 
 
 def apply(plane: ControlPlane, name: str, chart: Path, *options: str) -> None:
@@ -54,6 +63,10 @@ def check(plane: ControlPlane, findings: Findings) -> None:
     found = settings_after(plane, "new", "initialHash=md5", "settings.cluster_mode=slots", "sentinel.enabled=true")
     shown = found["hash"], found["cluster_mode"], found["sentinel_listen"]
     findings.check(shown == ("redis_slot", "slots", "0.0.0.0:26379"), f"after an upgrade it has {shown}")
+    for number, (limit, values, expected) in enumerate(MEMORY_LIMITS):
+        found = settings_after(plane, f"pod{number}", *[f"resources.limits.memory={limit}"] * bool(limit), *values)
+        maxmemory = found.get("datastore_maxmemory_bytes")
+        findings.check(str(maxmemory) == str(expected), f"the limit {limit!r} with {values} sets maxmemory {maxmemory}")
 
 
 def main(_argv: Sequence[str]) -> int:

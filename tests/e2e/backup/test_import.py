@@ -378,6 +378,28 @@ def test_a_merge_by_scans_deletes_the_keys_that_the_source_has_deleted(source, e
     assert empty.call("MGET", "gone", "own") == [None, b"1"]
 
 
+def test_an_import_by_scans_keeps_the_writes_of_clients_that_have_moved(source, empty):
+    store, link = source
+    kit.run(link, [("MSET", "changed", 1, "deleted", 1), ("ACL", "SETUSER", "default", "-psync", "-sync")])
+    with Command("import", url_of(store), *at(empty)) as importer:
+        importer.wait_for("following")
+        empty.call("SET", "new", 2), empty.call("INCR", "changed"), empty.call("DEL", "deleted")
+        assert importer.stop()["failed"] == 2
+    assert empty.call("MGET", "new", "changed", "deleted") == [b"2", b"2", None]
+
+
+@pytest.mark.parametrize("how", ["--merge", "--replace"])
+def test_an_import_by_scans_follows_a_flush_only_with_replace(source, empty, how):
+    store, link = source
+    kit.run(link, [("SET", "old", 1), ("ACL", "SETUSER", "default", "-psync", "-sync")])
+    with Command("import", url_of(store), how, *at(empty)) as importer:
+        importer.wait_for("following")
+        kit.run(link, [("MULTI",), ("FLUSHDB",), ("SET", "later", 1), ("EXEC",)])
+        result = importer.stop() if how == "--replace" else importer.result(60)
+    assert "the source was flushed" in str(result)
+    assert (result["ok"], empty.call("GET", "old")) == ((True, None) if how == "--replace" else (False, b"1"))
+
+
 def test_a_redis_cluster_is_imported(empty, while_following):
     with redis_cluster() as stores:
         with Writer([(store.host, store.port) for store in stores], 2000) as writer:

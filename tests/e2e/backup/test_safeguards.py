@@ -402,7 +402,7 @@ def test_only_foreign_keys_are_imported_from_the_datastore_of_a_node(monkeypatch
         wait_for(lambda: link.call("DBSIZE") > 2, 30, "the stored position")
         moved.stop()
         wait_for(lambda: node.call("SET", "later", 1) == b"OK", 30, "a leader")
-        assert "is the datastore of a node" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
+        assert "may be the datastore of" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
         assert node.call("GET", "later") == b"1"
         kit.run(link, [("FLUSHALL",), ("SET", "plain", 1)])
         succeeds("import", url_of(store), "--merge", "--until-idle", 0, *at(node))

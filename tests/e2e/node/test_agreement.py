@@ -44,7 +44,7 @@ def test_a_node_without_the_hash_tag_serves_no_keys_and_says_why(nodes):
     wrong.restart()
     wrong.logged("hash_tag is '{}' there, and '' here", 30)
     keys = [f"{{user{n}}}:name" for n in range(20)]
-    assert all("another hash, hash_tag or data_store" in str(wrong.call("SET", key, 1)) for key in keys)
+    assert all("another hash, hash_tag, data_store" in str(wrong.call("SET", key, 1)) for key in keys)
     assert get(wrong, "/health/ready")[0] == 503
     wait_for_finding(wrong, "this node serves no keys, because it would put them elsewhere")
     assert wait_for_finding(right[0], "hash_tag is '' there, and '{}' here")["severity"] == "warning"

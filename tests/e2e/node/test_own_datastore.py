@@ -13,6 +13,7 @@ from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster
 from tests.kit.nodes import CLIENT_PORT, STORE_PORT, wait_for
+from tests.kit.transfers import at, fails, url_of
 
 DELETES_POSITIONS = r"return redis.call('DEL', unpack(redis.call('KEYS', '\255dyno:log:*')))"  # as in the manual
 
@@ -231,3 +232,31 @@ def test_datastores_that_return_after_an_empty_start_keep_their_keys(nodes):
         assert ask(one, "GET", "k") == b"v"
         bring_back(second, other, saved[1])
         wait_for(lambda: second.call("APPEND", "k", "") == 1, 60, "the key")
+
+
+@pytest.mark.parametrize("replication", ["log", "fanout"])
+def test_a_node_with_more_databases_does_not_reach_those_of_another_application(nodes, replication):
+    narrow, _, wide = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, databases=1, replication=replication)
+    with kit.server() as store, kit.server() as second:
+        made[0].conf["servers"], made[1].conf["servers"] = servers_of(store), servers_of(second)
+        ask(store, "SET", "other", 1, database=3)
+        Cluster(made).start()
+        del wide.conf["databases"]
+        wide.restart().logged("keys: databases is 1 there, and 16 here", 30)
+        with wide.connect() as link:
+            link.call("SELECT", 3)
+            assert all("nothing was executed" in str(link.call(*one)) for one in (("DEL", "other"), ("FLUSHALL",)))
+        wait_for(lambda: narrow.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        assert ask(store, "GET", "other", database=3) == b"1"
+
+
+def test_under_fan_out_the_datastore_of_a_stopped_node_replaces_no_keys(nodes):
+    node, _, stopped = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout")
+    with kit.server() as store:
+        stopped.conf["servers"] = servers_of(store)
+        Cluster(made).start()
+        wait_for(lambda: node.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        stopped.stop()
+        wait_for(lambda: node.call("SET", "later", 1) == b"OK", 30, "a write")
+        assert "may be the datastore of" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
+        assert node.call("GET", "later") == b"1"

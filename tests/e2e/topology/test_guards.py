@@ -4,8 +4,9 @@ import pytest
 
 from dynomite_mp.workers.cluster_view import read_stored
 from tests.kit import rdb_values
+from tests.kit.admin_port import get
 from tests.kit.nodes import seed_line, wait_for
-from tests.kit.scenarios.moves import PATIENT, Refused, address, change, fill, is_ready, order, read, started
+from tests.kit.scenarios.moves import PATIENT, Refused, address, begin, change, fill, is_ready, order, read, started
 
 HALF = str(2**31)
 
@@ -128,6 +129,35 @@ def test_a_node_with_another_hash_than_its_keys_serves_none(nodes):
     first.restart()
     assert refuses(first) or "has another hash" in str(first.call("get", "filler:1"))  # once it has met its peer
     wait_for(lambda: "stored with `hash: murmur" in alerts(first), 30)
+
+
+def restart_with_hash(members, name):
+    for node in members:
+        node.stop()
+    for node in members:
+        node.conf["hash"] = name
+        node.start(wait=False)
+    for node in members:
+        node.wait_ready()
+
+
+def test_nodes_with_another_hash_than_their_keys_begin_no_change(nodes):
+    first, second = members = started(nodes, {"dc1": {"r1": 2}}, datastore_persistence="aof_everysec")
+    fill(first, 50), fill(second, 50)
+    restart_with_hash(members, "md5")
+    with pytest.raises(Refused, match="it serves no keys"):
+        begin(first, remove=[address(second)])
+
+
+@pytest.mark.slow
+def test_a_change_and_the_log_wait_while_the_nodes_have_another_hash(nodes):
+    first, _, last = members = started(nodes, {"dc1": {"r1": 1, "r2": 2}}, datastore_persistence="aof_everysec")
+    fill(first, 300)
+    begin(first, remove=[address(last)], rate=1)
+    wait_for(lambda: all(read_stored(node.directory / "data").map for node in members), 30)
+    restart_with_hash(members, "md5")
+    wait_for(lambda: get(first, "/topology")[1].count("its datastore is not connected") >= 2, 30)
+    wait_for(lambda: "the datastore is not connected" in get(first, "/health/cluster")[1], 30)
 
 
 @pytest.mark.slow

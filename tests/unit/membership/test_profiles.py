@@ -2,7 +2,14 @@
 
 import pytest
 
-from dynomite_mp.membership.profiles import Profile, other_member, outvoted_by, profile_in
+from dynomite_mp.membership.profiles import (
+    Databases,
+    Profile,
+    other_member,
+    outvoted_by,
+    outvoted_on_databases,
+    profile_in,
+)
 from dynomite_mp.membership.topology import Node
 
 OWN, OTHER = ("redis", "murmur", "{}"), ("redis", "murmur", "")
@@ -48,3 +55,19 @@ def test_a_node_with_another_address_and_another_place_is_another_member(host, a
 def test_a_profile_that_cannot_be_read_counts_as_none():
     assert profile_in(peer(OWN).packed()) == peer(OWN)
     assert [profile_in(packed) for packed in (b"", b"\xc1", b"\x05", peer(("redis",)).packed())] == [None] * 4
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "serves"),
+    [
+        ((16, False), [(1, True)], False),
+        ((1, True), [(16, False)], True),
+        ((1, True), [(16, False)] * 2, False),
+        ((16, False), [(1, True), (16, False)], True),
+        ((16, False), [(1, False)] * 2, True),
+        ((1, False), [(1, True)] * 2, True),
+    ],
+)
+def test_one_side_serves_if_a_node_must_not_change_the_databases_of_another(own, others, serves):
+    peers = [profile_in(Profile("", "", OWN, False, True, databases=Databases(*one)).packed()) for one in others]
+    assert (outvoted_on_databases(Databases(*own), True, peers) is None) == serves

@@ -189,6 +189,8 @@ class Orders:
             objection = "it has the map of another cluster; start it with an empty data_dir"
         elif obstacle := self._obstacle():
             objection = obstacle
+        elif self._service.refuses and not self._context.port.slab.get("datastore_refused"):  # the review names those
+            objection = "it serves no keys, and `status` there says why"
         elif config.stray_script_keys:
             objection = "it has stray_script_keys, and such keys cannot be moved"
         elif config.io_workers > 1 and mover.is_member and self._service.log is None:

@@ -75,7 +75,7 @@ class MoveService:
         self.sync_ms = max(SYNC_MS, 2 * context.config.datastore_sync_ms) if is_stored else 0
         self._refusal = NO_MEMBER
         self.refuses = False
-        """Something outside the Mover forbids this node to serve keys."""
+        """Something outside the Mover forbids this node to serve keys. It then moves and deletes none either."""
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []
@@ -92,6 +92,8 @@ class MoveService:
 
     def set_refusal(self, refuses: bool, code: int = NO_MEMBER) -> None:
         self.refuses, self._refusal = refuses, code
+        if self._store_link is not None:
+            self._store_link.suspend(refuses)
         self._set_gate()
 
     @property
@@ -218,6 +220,7 @@ class MoveService:
                     self.wake()
 
             self._store_link = StoreLink(self._path, store, self._context.dialect, on_change, on_replies)
+            self._store_link.suspend(self.refuses)
         elif not is_wanted and self._store_link is not None:
             self._store_link.close()
             self._store_link = None

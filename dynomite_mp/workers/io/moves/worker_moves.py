@@ -165,9 +165,14 @@ class WorkerMoves:
                 return
             await asyncio.sleep(POLL_S)
 
+    def _suspend_log(self) -> None:
+        """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones."""
+        has_other_hashing = self._keeper is not None and self._keeper.has_other_hashing
+        self._logs.suspend(self.shares_datastore or self._check.is_pending or has_other_hashing)
+
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
-        self._logs.suspend(self.shares_datastore or self._check.is_pending)
+        self._suspend_log()
         self.suspend_datastore(self.shares_datastore)
         ACCESS.is_refused = self.shares_datastore
         self._context.port.slab.set_gauge("datastore_refused", self.shares_datastore)
@@ -196,6 +201,7 @@ class WorkerMoves:
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
         alerts = self._keeper.tick() if self._keeper is not None else ()
+        self._suspend_log()
         return (*alerts, self._placement.objection) if self._placement.objection else alerts
 
     def close(self) -> None:
@@ -247,7 +253,7 @@ class MapKeeper:
         self.service.links.tick()
         mover, stored = self._mover, self._mover.store.stored
         is_hiding = bool(stored.pinned) and would_hide_keys(stored.pinned, stored.id, self._told())
-        may_unpin = is_hiding or (bool(stored.pinned) and self._has_other_hashing)
+        may_unpin = is_hiding or (bool(stored.pinned) and self.has_other_hashing)
         self._is_unchecked &= stored.map is None
         if (may_unpin or (self._is_unchecked and self._is_sharded and mover.is_member)) and not self._is_inspecting:
             self._is_inspecting = True
@@ -261,7 +267,7 @@ class MapKeeper:
             *alerts_of(mover),
             *[WOULD_HIDE_KEYS] * is_hiding,
             *[HAS_OTHERS_KEYS] * self._has_others_keys,
-            *[OTHER_HASHING % stored.hashing] * self._has_other_hashing,
+            *[OTHER_HASHING % stored.hashing] * self.has_other_hashing,
             *([HAS_LOCAL_KEYS % self._local_key[:100].decode(errors="replace")] if self._local_key else []),
         )
         for alert in set(alerts) - set(self._alerts):
@@ -275,8 +281,9 @@ class MapKeeper:
         return any(len(shards) > 1 for shards in self._mover.map.layout.shards.values())
 
     @property
-    def _has_other_hashing(self) -> bool:
-        return self._mover.store.stored.hashing not in ("", self._hashing) and self._is_sharded
+    def has_other_hashing(self) -> bool:
+        matters = self._is_sharded or bool(self._mover.map.target)
+        return matters and self._mover.store.stored.hashing not in ("", self._hashing)
 
     def set_outvoted(self, is_outvoted: bool) -> None:
         self._is_outvoted = is_outvoted
@@ -284,7 +291,7 @@ class MapKeeper:
 
     def _set_refusal(self) -> None:
         mover, slab = self._mover, self._context.port.slab
-        refuses = self._has_others_keys or self._has_other_hashing or self._is_outvoted or bool(self._local_key)
+        refuses = self._has_others_keys or self.has_other_hashing or self._is_outvoted or bool(self._local_key)
         self.service.set_refusal(refuses, MISPLACES if self._is_outvoted else NO_MEMBER)
         is_leaving = bool(mover.map.target) and all(node.id != mover.id for node in mover.map.target)
         slab.set_gauge("cluster_map_version", mover.map.version)

@@ -4,7 +4,14 @@ import logging
 from collections.abc import Callable, Iterable
 
 from dynomite_mp.membership.places import place_of
-from dynomite_mp.membership.profiles import Profile, datastore_owner, difference, outvoted_by
+from dynomite_mp.membership.profiles import (
+    Profile,
+    database_conflict,
+    datastore_owner,
+    difference,
+    outvoted_by,
+    outvoted_on_databases,
+)
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.workers.links.peer_link import PeerLink
 from dynomite_mp.workers.links.security import SECURITY
@@ -57,7 +64,9 @@ class PlacementWatch:
         self._address = local.address
         is_sharded = any(len(rack.nodes) > 1 for dc in topology.datacenters for rack in dc.racks)
         told = local.address, place_of(local) if is_member else "", SECURITY.placement, is_sharded
-        SECURITY.profile = lambda: Profile(*told, self._has_keys(), self._datastore, self._has_used()).packed()
+        SECURITY.profile = lambda: Profile(
+            *told, self._has_keys(), self._datastore, self._has_used(), SECURITY.databases
+        ).packed()
         for link in self._links:
             link.on_profile = self._judge
         self._judge()
@@ -68,6 +77,7 @@ class PlacementWatch:
         other = outvoted_by(own, self._has_keys(), peers) if any(difference(own, one) for one in peers) else None
         owner = datastore_owner(self._datastores, self._has_used(), peers) if self._datastores else None
         user = owner.address if owner is not None else self._user
+        has_conflict = any(database_conflict(SECURITY.databases, one) for one in peers)
         objection = ""
         if other is not None:
             objection = (
@@ -85,6 +95,12 @@ class PlacementWatch:
                 f"this node serves no keys, because its datastore belongs to {whose}; correct `servers` or"
                 " cluster_name, and restart this node. If the datastore is a copy for this cluster, first delete its"
                 " stored positions, as the manual's page on safeguards describes"
+            )
+        elif has_conflict and (other := outvoted_on_databases(SECURITY.databases, self._has_keys(), peers)):
+            objection = (
+                f"this node serves no keys, because replication with {other.address} could change another application's"
+                f" keys: {database_conflict(SECURITY.databases, other)}; give all nodes the same setting, and restart"
+                " this one"
             )
         is_shared = bool(user) or self._cluster is not None
         if (bool(objection), is_shared) != (bool(self.objection), self.shares_datastore):
