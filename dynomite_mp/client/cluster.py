@@ -97,6 +97,11 @@ class Cluster:
 
     # ---- the topology
 
+    async def find_hosts(self) -> None:
+        """Add the nodes to known_hosts. This leaves no thread and no connection, so the process can fork next."""
+        if not self._known.hosts:
+            await self._discovery.find((), ())
+
     async def refresh(self, *, is_first: bool = False) -> None:
         runtime, finding = self.runtime, self._finding
         await finding.enter(None)

@@ -4,23 +4,28 @@
     broker_transport = "dynomite_mp.client.for_celery:Transport"
     result_backend = "dynomite_mp.client.for_celery:Backend+redis://node:8102/1"
 
-A process that has once reached the cluster needs that node no more (known_hosts).
+A process that has once reached the cluster needs that node no more (known_hosts). A worker forks its pool before
+it connects, and a child may be idle until that node has died. So the worker looks for the nodes before its first fork.
 Rack and further seeds come from the environment (DynoConfig.from_env).
 """
 
 import functools
 import logging
+import threading
 import time
 from typing import Any, Final
 
 import redis
-from celery import states
+from celery import current_app, signals, states
 from celery.app.defaults import DEFAULTS
 from celery.backends.redis import RedisBackend
 from kombu.transport import redis as over_redis
+from kombu.transport import virtual
 
+from dynomite_mp.client.cluster import Cluster
 from dynomite_mp.client.errors import DynoUnsupportedError, UnknownOutcomeReply, fate_of
 from dynomite_mp.client.redis_client import BorrowingPool, DynoPool, DynoRedis
+from dynomite_mp.client.runtime import finish
 
 log = logging.getLogger("dynomite_mp.client")
 
@@ -158,3 +163,49 @@ class Backend(RedisBackend):  # type: ignore[misc]
 
     def _get_pool(self, **options: Any) -> DynoPool:
         return _pool(options, {name: DEFAULTS[f"redis_{name}"] for name in TIMEOUTS})
+
+
+class _UnconnectedChannel(Channel):
+    """Has the options of a channel. The constructor of kombu's Redis channel would also connect."""
+
+    __init__ = virtual.Channel.__init__
+
+
+def _find_hosts(cluster: Cluster, log_level: int) -> bool:
+    try:
+        finish(cluster.find_hosts())
+    except redis.RedisError as problem:
+        log.log(log_level, "this process knows only its seeds so far: %s", problem)
+        return False
+    return True
+
+
+@functools.cache  # a later fork must not block the worker's event loop
+def _find_clusters() -> list[Cluster]:
+    """Look for the nodes of the result backend and of the broker. Return the clusters that have not answered."""
+    backend = current_app.backend
+    pools = [backend._get_pool(**backend.connparams)] if isinstance(backend, Backend) else []
+    with current_app.connection_for_write() as broker:
+        if issubclass(broker.get_transport_cls(), Transport):
+            pools.append(_UnconnectedChannel(broker.transport)._get_pool())
+    return [pool.cluster for pool in pools if not _find_hosts(pool.cluster, logging.WARNING)]
+
+
+def _before_fork(**_: Any) -> None:
+    _find_clusters()
+
+
+def _keep_finding(**_: Any) -> None:
+    """If the worker has started before the cluster, each of its processes must find the nodes itself."""
+
+    def until_found(cluster: Cluster) -> None:
+        while not _find_hosts(cluster, logging.DEBUG):
+            time.sleep(RETRY_PAUSES_S[-1])
+
+    for cluster in _find_clusters():
+        threading.Thread(target=until_found, args=(cluster,), name="dyno", daemon=True).start()
+
+
+signals.worker_before_create_process.connect(_before_fork)
+signals.worker_process_init.connect(_keep_finding)
+signals.worker_ready.connect(_keep_finding)

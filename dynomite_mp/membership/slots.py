@@ -4,6 +4,9 @@ With `hash: redis_slot` a key's token is its slot. A range's primary is its owne
 those of the other racks. An unreachable node is left out, and the next rack's owner becomes the primary. So is a node
 that cannot serve from its own datastore, unless no owner of the range can.
 
+Clients replace their list of nodes with the reply. So a client that needs a quorum is never given only the minority of
+a partition: while a range has no reachable majority, its unreachable owners stay as replicas, as in Redis Cluster.
+
 CLUSTER NODES uses the first rack by default, because tools compare its replies between nodes.
 
 No member refuses a key. But clients stay with the primaries, and ask them for SCAN, KEYS and DBSIZE.
@@ -33,6 +36,8 @@ class Member:
     """It can serve reads from its own datastore."""
     client_host: str = ""
     """Empty if clients reach it at the same host as the other nodes do."""
+    is_reachable: bool = True
+    """As the replication log sees it. The log may notice a partition before the links do."""
 
     @property
     def host(self) -> str:
@@ -49,7 +54,7 @@ class SlotMap:
     At a node that has been removed, the first member stands for the local one.
     """
 
-    def __init__(self, members: Sequence[Member], rack: str) -> None:
+    def __init__(self, members: Sequence[Member], rack: str, *, needs_quorum: bool = False) -> None:
         self.local = next((member for member in members if member.node.is_local), members[0])
         racks = sorted({member.node.rack for member in members})
         first = racks.index(rack if rack in racks else self.local.node.rack)
@@ -61,13 +66,17 @@ class SlotMap:
         self._ranges: list[tuple[int, int, tuple[Member, ...]]] = []
         for last in sorted({SLOTS - 1, *(token for circle in circles for token in circle if token < SLOTS)}):
             ends = (own[bisect_left(own, last) % len(own)] for own in tokens)
-            found = [circle[end] for circle, end in zip(circles, ends, strict=True) if circle[end].is_there]
+            replicas = [circle[end] for circle, end in zip(circles, ends, strict=True)]
+            found = [one for one in replicas if one.is_there]
             owners = tuple(owner for owner in found if owner.is_reader) or tuple(found) or (self.local,)
+            if needs_quorum and 2 * sum(one.is_reachable for one in found) <= len(replicas):
+                owners += tuple(one for one in replicas if one not in owners and one.client_port)
             begin = self._ranges[-1][1] + 1 if self._ranges else 0
             if self._ranges and self._ranges[-1][2] == owners:
                 begin = self._ranges.pop()[0]
             self._ranges.append((begin, last, owners))
-        self._members = [one for one in members if one.is_there]
+        named = {one for _, _, owners in self._ranges for one in owners}
+        self._members = [one for one in members if one.is_there or one in named]
 
     def primary_of(self, slot: int) -> Member:
         return next(owners[0] for _, last, owners in self._ranges if slot <= last)

@@ -81,6 +81,30 @@ if __name__ == "__main__":
         finally:
             worker.kill()
 """
+IDLE_WORKER = """
+import os
+import signal
+import subprocess
+import sys
+from dynomite_mp.client import UnknownOutcomeError
+from jobs import app, double
+
+def answers():
+    try:
+        return app.control.ping()
+    except UnknownOutcomeError:  # the seed has died during a transaction
+        return False
+
+worker = subprocess.Popen([sys.executable, "-m", "celery", "-A", "jobs", "worker", "-c", "1"], stdout=sys.stderr)
+try:
+    assert any(answers() for _ in range(60))
+    for pid in sys.argv[1:]:
+        os.kill(int(pid), signal.SIGKILL)
+    assert any(answers() for _ in range(60))
+    assert (double.s(1) | double.s()).delay().get(timeout=60) == 4  # the child sends the second job
+finally:
+    worker.kill()
+"""
 
 
 def main(argv):
@@ -107,6 +131,9 @@ def main(argv):
                 done = subprocess.run(words, cwd=folder, env=plain, stdout=subprocess.PIPE, text=True, timeout=200)
             finally:
                 signal_all(seed, signal.SIGCONT)
+            words = [python, "-c", IDLE_WORKER, *(str(process.pid) for process in seed)]
+            idle = subprocess.run(words, cwd=folder, env=plain | {"URL": url})
+            findings.check(not idle.returncode, "a worker's child runs its first job after the only seed has died")
         findings.check(done.stdout.split()[:1] == ["9900"], f"Celery 5.5 with redis-py {version} runs 100 jobs")
         findings.check(done.stdout.split()[1:] == ["stored"], "with its default timeouts, it leaves a seed that hangs")
 

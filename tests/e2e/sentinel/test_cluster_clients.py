@@ -62,6 +62,7 @@ def test_a_client_leaves_a_partitioned_node(stage, block):
         try:
             wait_for(lambda: "CLUSTERDOWN" in str(victim.call("CLUSTER", "SLOTS")), 60, "the node to name no owners")
             assert b"cluster_state:fail" in victim.call("CLUSTER", "INFO")
+            assert all(f" {node.host}:".encode() in victim.call("CLUSTER", "NODES") for node in others)
             wait_for(lambda: succeeds(lambda: client.set("k", 1)), 60, "a write")
             assert "nothing was executed" in str(plain.call("INCR", "n"))
         finally:

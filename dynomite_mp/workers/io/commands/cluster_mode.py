@@ -104,7 +104,9 @@ class ClusterCommands:
         outlook = self._watch.look()
         unfit = {peer.member for peer in outlook.peers if not peer.is_reader}
         unfit |= {outlook.me} if self._cannot_serve or outlook.is_behind else set()
-        return [replace(one, is_reader=member_of(one.node) not in unfit) for one in self._sessions.members()]
+        silent = {peer.member for peer in outlook.peers if not peer.is_reachable}
+        named = ((member_of(one.node), one) for one in self._sessions.members())
+        return [replace(one, is_reader=name not in unfit, is_reachable=name not in silent) for name, one in named]
 
     def _nodes(self, session: Session) -> bytes:
         self._hosts.add_client(session)
@@ -117,7 +119,8 @@ class ClusterCommands:
             members = [
                 replace(one, client_port=one.tls_port, is_there=one.is_there and one.tls_port > 0) for one in members
             ]
-        return SlotMap(members, rack.decode())
+        needs_quorum = {session.read_consistency, session.write_consistency} != {Consistency.DC_ONE}
+        return SlotMap(members, rack.decode(), needs_quorum=needs_quorum)
 
     async def _keys_in(self, options: list[bytes]) -> bytes:
         """Count or list the keys of a slot. The datastore has no index by slot, so this scans all its keys."""
