@@ -8,6 +8,7 @@ import contextlib
 import logging
 import os
 import signal
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.supervisor.boot import Boot
 from dynomite_mp.supervisor.restart_policy import Exit
 from dynomite_mp.workers.cluster_view import read_stored
+from dynomite_mp.workers.io.log.files import ShardFiles, log_directory, shards_in
 
 LAST_WORDS_BYTES = 1000
 
@@ -41,6 +43,19 @@ def prepare(parts: Boot, *, drops_damaged_keys: bool = False) -> None:
         managed.write_disk_options(options)
     elif store.has_append_only_file:
         append_only.check(Path(store.directory), has_replicas=has_replicas(parts))
+    _note_clock(parts)
+
+
+def _note_clock(parts: Boot) -> None:
+    """The datastore expires keys before the io worker reads the clock, which may be corrected in between."""
+    directory = log_directory(parts.paths.data_dir)
+    now_ms = time.time_ns() // 1_000_000 + parts.config.debug_clock_offset_ms
+    for name in shards_in(directory):
+        try:
+            files = ShardFiles(directory / name)
+            files.note_clock(max(files.noted_clock_ms, now_ms))
+        except OSError as failure:  # the node must start on a failing disk too
+            logger.error("%s cannot be written: %s; check the disk of data_dir", directory / name, failure.strerror)
 
 
 class StoreDamage:

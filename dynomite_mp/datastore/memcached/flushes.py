@@ -1,16 +1,16 @@
 """Tells whether another client has flushed memcached, by comparing its statistic `cmd_flush` with the node's flushes.
 
 A replica asks when its position is missing. After an eviction, or a flush that all replicas have got, it still has the
-right items. After another client's flush it does not.
+right items. After another client's flush it does not. A reset of the statistics may hide such a flush.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job
 
-COUNT: Final = re.compile(rb"STAT cmd_flush (\d+)")
+STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")
 
 
 class Flushes:
@@ -19,29 +19,35 @@ class Flushes:
     def __init__(self, outside_log: Callable[[], int] | None) -> None:
         self._outside_log = outside_log
         self._expected = 0  # memcached's count, less the node's flushes outside the log
-        self._count = 0
+        self._count = self._sent_bytes = 0
+        self._was_reset = False
 
     def begin(self) -> Job[None]:
         """Count from now on, because the connection is new."""
         if self._outside_log is not None:
-            self._count = yield from _read_count()
-            self._expected = self._count - self._outside_log()
+            self.note_statistics((yield from statistics(b"stats\r\n")))
+            self._expected, self._was_reset = self._count - self._outside_log(), False
 
     def note_own(self) -> None:
         self._expected += 1
 
-    def note_count(self, count: int) -> None:
-        if count < self._count:  # after `stats reset`
-            self._expected -= self._count
-        self._count = count
+    def note_statistics(self, told: Mapping[bytes, bytes]) -> None:
+        count, sent_bytes = int(told.get(b"cmd_flush", 0)), int(told.get(b"bytes_written", 0))
+        if count < self._count or sent_bytes < self._sent_bytes:  # after `stats reset`
+            self._expected, self._was_reset = self._expected - self._count, True
+        self._count, self._sent_bytes = count, sent_bytes
+
+    def note_verified(self) -> None:
+        """The position was verified after the last statistics, so their reset has hidden no flush."""
+        self._was_reset = False
 
     def has_foreign(self) -> Job[bool]:
         if self._outside_log is None:
             return False
-        self.note_count((yield from _read_count()))
-        return self._count > self._expected + self._outside_log()
+        self.note_statistics((yield from statistics(b"stats\r\n")))
+        return self._count > self._expected + self._outside_log() or (self._was_reset and not self._count)
 
 
-def _read_count() -> Job[int]:
-    (reply,) = yield Exchange(b"stats\r\n", 1)
-    return int(found[1]) if (found := COUNT.search(reply)) else 0
+def statistics(command: bytes) -> Job[dict[bytes, bytes]]:
+    (reply,) = yield Exchange(command, 1)
+    return dict(STATISTIC.findall(reply))

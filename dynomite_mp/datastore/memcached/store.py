@@ -6,7 +6,6 @@ Every memcached evicts, so a missing item is a miss and no fault. A follower the
     a new expiry finds no item                the key is dirty; the item may have expired before the entry arrived
 """
 
-import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from hashlib import blake2b
 from typing import Final
@@ -14,7 +13,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
-from dynomite_mp.datastore.memcached.flushes import Flushes
+from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
@@ -27,7 +26,6 @@ from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of,
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
-STATISTIC: Final = re.compile(rb"STAT (\S+) (\S+)")
 
 
 class MemcacheStore:
@@ -88,7 +86,7 @@ class MemcacheStore:
     def open(self) -> Job[bytes | None]:
         self._seed = blake2b(self._seed, digest_size=16).digest()
         self._ids.mark = int.from_bytes(self._seed) % MARKS + 1  # memcached may have restarted and reuse its ids
-        settings = yield from _statistics(b"stats settings\r\n")
+        settings = yield from statistics(b"stats settings\r\n")
         is_small = int(settings.get(b"item_size_max", 0)) < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
         self.is_full = is_small or settings.get(b"evictions") == b"off"
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
@@ -105,14 +103,15 @@ class MemcacheStore:
         return self._transactions.check()
 
     def check(self) -> Job[None]:
-        yield from self.verify()
         told = yield from self._read_statistics()
-        self._transactions.flushes.note_count(int(told.get(b"cmd_flush", 0)))
+        self._transactions.flushes.note_statistics(told)
+        yield from self.verify()
+        self._transactions.flushes.note_verified()
         evictions, used, limit = (int(told.get(name, 0)) for name in (b"evictions", b"bytes", b"limit_maxbytes"))
         self.evicts = evictions > 0 or 2 * used >= limit
 
     def _read_statistics(self) -> Job[dict[bytes, bytes]]:
-        told = yield from _statistics(b"stats\r\n")
+        told = yield from statistics(b"stats\r\n")
         ahead_s = int(told[b"time"]) - self._clock_ms() // 1000 if b"time" in told else 0
         self._transactions.ahead_s = ahead_s if abs(ahead_s) > CLOCK_NOISE_S else 0
         return told
@@ -204,8 +203,3 @@ class MemcacheStore:
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         return [(CREATE, 0, write[2], command, b"", 0) for write in writes if (command := addition(write[3]))]
-
-
-def _statistics(command: bytes) -> Job[dict[bytes, bytes]]:
-    (reply,) = yield Exchange(command, 1)
-    return dict(STATISTIC.findall(reply))

@@ -25,7 +25,7 @@ from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.forms import absolute_request
-from dynomite_mp.protocol.memcache.items import Item, line_of, put
+from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
 from dynomite_mp.protocol.redis.replies import OK_LINE, error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -42,7 +42,6 @@ MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
 """In a write, these change an item's expiry or its stale mark, and leave its value alone."""
 SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
 META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")
-EXPIRY_MOST: Final = 2**31 - 1
 
 
 def keys_in(words: Words) -> Words:

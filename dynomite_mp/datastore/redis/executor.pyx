@@ -12,6 +12,8 @@
 The datastore hashes the text of every EVAL. So a script is sent as text once in each transaction, and then by its name.
 """
 
+import re
+
 cimport cython
 from libc.string cimport strchr, strncasecmp
 
@@ -28,6 +30,7 @@ from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
 from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK, with_journal
 from dynomite_mp.datastore.redis.unknown_effects import with_values, written_by
+from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
@@ -35,6 +38,8 @@ from dynomite_mp.protocol.redis.request_writer import request_of
 
 cdef enum:
     NAMED_SCRIPTS_MOST = 100        # in one transaction; Redis 7.4 keeps the last 500 that it has got by EVAL
+
+cdef object REMOVES_RECORD = re.compile(rb"flushall|flushdb|swapdb|dyno:forget", re.IGNORECASE)
 
 
 @cython.final
@@ -221,7 +226,7 @@ cdef class RedisExecutor:
                 steps += plan.steps
         said = yield from self.connection.one_by_one(steps, protocol)
         if record:
-            yield from self.connection.forced((), record, may_flush(plans))
+            yield from self.connection.forced((), record, may_flush(plans, said))
         replies = said[:at]
         for plan in plans:
             count = len(plan.steps) + 2 * is_atomic(plan)
@@ -340,12 +345,15 @@ cdef bint can_journal(list plans) except -1:
     return has_scripts
 
 
-cdef bint may_flush(list plans) except -1:
+cdef bint may_flush(list plans, list replies) except -1:
+    """Whether these plans may have removed the record themselves. A script's reply names its calls."""
     cdef Plan plan
+    cdef bint has_scripts = False
     for plan in plans:
-        if plan.has_other_keys:
+        if FLUSH in (plan.asked or ()):
             return True
-    return False
+        has_scripts |= plan.has_other_keys
+    return has_scripts and any(map(REMOVES_RECORD.search, replies))
 
 
 cdef int take_results(work) except -1:

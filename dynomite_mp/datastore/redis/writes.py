@@ -77,10 +77,9 @@ def deadline_in(words: Words) -> int:
     """The deadline that a command with an absolute expiry gives its key, in ms; 0: none."""
     name = words[0].lower()
     if name == b"set":
-        options = [word.lower() for word in words[3:-1]]
-        for unit, factor in ((b"pxat", 1), (b"exat", 1000)):
-            if unit in options:
-                return int(words[4 + options.index(unit)]) * factor
+        for at in range(len(words) - 2, 2, -1):  # of a repeated option, the datastore reads only the last value
+            if (unit := words[at].lower()) in (b"pxat", b"exat") and words[at + 1].isdigit():
+                return int(words[at + 1]) * (1 if unit == b"pxat" else 1000)
     elif name in (b"pexpireat", b"expireat"):
         return max(1, int(words[2]) * (1 if name == b"pexpireat" else 1000))
     elif name == b"restore":

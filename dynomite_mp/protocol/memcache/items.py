@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from dynomite_mp.protocol.redis.requests import request
 
 NOT_IN_A_LINE: Final = re.compile(rb"[ \n\0]")
+EXPIRY_MOST: Final = 2**31 - 1  # memcached takes a later time for one in the past
 
 
 class Item(NamedTuple):
@@ -40,7 +41,7 @@ def item_in(reply: bytes, now_s: int) -> Item | None:
     if code != b"VA" or b"X" in told or (b"Z" in told and data == b"\r\n"):
         return None
     left_s = int(told[b"t"])
-    return Item(data[:-2], int(told[b"f"]), 0 if left_s < 0 else now_s + left_s)
+    return Item(data[:-2], int(told[b"f"]), 0 if left_s < 0 else min(now_s + left_s, EXPIRY_MOST))
 
 
 def put(key: bytes, item: Item | None, *, is_binary: bool = False) -> bytes:

@@ -368,6 +368,7 @@ cdef int expiry_alone(const CommandRow* row, const char* p, const RequestScan* s
         return EFFECT_NOTHING
     if of_fields:
         return with_fields(name, p, s, &arg, True, out)
+    nth_arg(p, s, s.argc - 1, &arg)     # of a repeated option, the datastore reads only the last value
     if put_array(out, 3) < 0 or put_word(out, name) < 0 or put_arg(out, p, &key) < 0 or put_arg(out, p, &arg) < 0:
         return EFFECT_FAILED
     return EFFECT_WRITTEN

@@ -114,7 +114,7 @@ cdef void skip_fields(const char* p, ArgWalk* w, int words_each) noexcept nogil:
 
 
 cdef int option_form(const Form* form, const char* p, const RequestScan* s, int64_t now_ms, Buf* out) noexcept nogil:
-    # Rewrites the first EX or PX, and copies the arguments after it unchanged.
+    # Rewrites the first valid EX or PX, and copies the arguments after it unchanged.
     cdef ArgWalk w
     cdef Span arg
     cdef int64_t at = 0, at_ms = 0
@@ -133,7 +133,7 @@ cdef int option_form(const Form* form, const char* p, const RequestScan* s, int6
             at = w.index
             unit_ms = 1000 if arg_is(p, &arg, b"ex") else 1
             if not walk_next(&w, &arg) or not moment(p, &arg, unit_ms, False, now_ms, &at_ms):
-                return EXPIRY_AS_IS
+                at = 0          # the option may be repeated, and no relative time may reach the log
     if put_array(out, s.argc) < 0:
         return EXPIRY_NO_MEMORY
     walk_args(&w, p, s)

@@ -28,11 +28,8 @@ cdef struct Added:              # the arguments of an XADD that are not sent on 
 
 
 cdef bint looks_like_id(const char* p, const Span* arg) noexcept nogil:
-    cdef size_t i
-    for i in range(arg.len):                        # `17-*`: the datastore gives the second half
-        if not (c"0" <= p[arg.off + i] <= c"9" or p[arg.off + i] == c"-" or (i and p[arg.off + i] == c"*")):
-            return False
-    return arg.len > 0
+    """Every option begins with a letter. An id may also begin with `*`, a space or a sign."""
+    return arg.len > 0 and not c"a" <= (p[arg.off] | 0x20) <= c"z"
 
 
 cdef bint find_id(const char* p, const RequestScan* s, Added* added) noexcept nogil:
@@ -56,7 +53,7 @@ cdef bint find_id(const char* p, const RequestScan* s, Added* added) noexcept no
                 walk_next(&w, &arg)
             walk_next(&w, &arg)
             added.once_end = w.index
-        elif p[arg.off] == c"*" or looks_like_id(p, &arg):
+        elif looks_like_id(p, &arg):
             added.id = w.index - 1
             return True
     return False

@@ -272,7 +272,7 @@ class LocalCopy:
     def open(self, latest_ms: int) -> Job[None]:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
         than `latest_ms`."""
-        if noted_ms := self._disk.noted_clock_ms:  # the clock may have jumped while the disk was full
+        if (noted_ms := self._disk.noted_clock_ms) > latest_ms:  # from a full disk, or from the datastore's start
             self.note_jump(noted_ms)
             self._disk.note_clock(0)
         stored = yield from self.datastore.open()

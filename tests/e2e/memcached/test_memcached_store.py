@@ -107,6 +107,29 @@ def test_only_the_flush_of_another_client_voids_the_position(connect, is_writing
     assert connect(server=replica.server).record is None
 
 
+@pytest.mark.parametrize("is_writing", [False, True])
+def test_a_reset_of_the_statistics_hides_no_flush(connect, is_writing):
+    replica = connect()
+    replica.run(replica.store.save(b"first"))
+    replica.run(replica.store.check())
+    replica.client.call(b"stats reset")
+    replica.run(replica.store.check())
+    replica.client.call(line_of(b"md", position_keys("shard")[0]).rstrip())
+    replica.run(replica.store.check())  # an eviction after a reset costs no sync
+    for command in (b"flush_all", b"stats reset"):
+        replica.client.call(command)
+    with pytest.raises(DatastoreTrouble, match="another client has flushed"):
+        replica.run(replica.store.save(b"second") if is_writing else replica.store.check())
+
+
+def test_an_item_with_the_latest_deadline_is_copied(connect):
+    source, receiver = connect(), connect()
+    source.client.call(b"set k 0 2147483647 1\r\nv")
+    writes = source.run(source.store.values([b"k"], False, now_ms() + 2000))  # memcached's clock lags
+    receiver.apply(Entry(1, 1, 0, [(0, 0, 0, None, writes, 0)]))
+    assert receiver.client.call(b"mg k v") == b"VA 1\r\nv\r\n"
+
+
 def test_a_pipeline_that_was_cut_short_marks_its_record_until_the_next_one(connect):
     old = connect()
     old.run(old.store.save(b"first"))

@@ -85,6 +85,30 @@ def test_a_leader_whose_datastores_clock_is_behind_hands_over(external):
         set_clock(victim, 0)
 
 
+def test_keys_that_a_managed_datastore_has_expired_before_the_workers_started_are_reloaded():
+    def prepare(nodes):
+        for node in nodes:
+            give_own_clock(node)
+
+    def has_expired():
+        with contextlib.suppress(OSError):  # the datastore is starting
+            return stored(victim, "EXISTS", "session") == 0
+
+    with log_stage(datastore_persistence=None, prepare=prepare, **PATIENT) as stage:
+        leader, _, victim = leader_first(stage.cluster)
+        assert leader.call("SET", "session", "v", "NX", "EX", 1000) == b"OK"
+        wait_for(lambda: stored(victim, "EXISTS", "session"), 30, "the key")
+        victim.stop()
+        set_clock(victim, 2000)
+        victim.start(wait=False)
+        wait_for(lambda: len(victim.processes()) > 1, 30, "the datastore's process", poll_s=0.001)
+        victim.signal(signal.SIGSTOP)
+        wait_for(has_expired, 30, "the early expiry")
+        set_clock(victim, 0)
+        victim.signal(signal.SIGCONT)
+        wait_for(lambda: stored(victim, "GET", "session") == b"v", 30, "the reload")
+
+
 def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_script_did_not_propagate():
     with log_stage(datastore_persistence=None, **PATIENT) as stage:
         victim = leader_first(stage.cluster)[0]

@@ -103,3 +103,39 @@ def test_a_page_has_deadlines_that_kvrocks_has_not_counted(replica):
     replica.edit = lambda reply: reply.replace(b"expires=1", b"expires=0").replace(b"\nredis_v", b"\nkvrocks_v")
     replica.run(replica.store.open())
     assert [write[5] for write in replica.run(replica.store.page_values([b"k"], False, 0))] == [2**50]
+
+
+def test_a_script_at_a_full_datastore_hides_no_flush(replica):
+    replica.other.call("CONFIG", "SET", "maxmemory", 1)
+
+    def flush_before_the_script(reply):
+        if replica.other.call("GET", POSITION) not in (None, b"first", b"next"):  # it is marked as unfinished
+            replica.other.call("FLUSHALL")
+        return reply
+
+    replica.edit = flush_before_the_script
+    with pytest.raises(DatastoreTrouble, match="another client"):
+        replica.lead("EVAL", "return redis.call('DEL', KEYS[1])", 1, "k")
+
+
+@pytest.mark.parametrize(
+    ("words", "effect", "deadline_ms"),
+    [
+        (("SET", "k", "v", "PXAT", "x", "PXAT", 2**50), None, 2**50),
+        (("GETEX", "k", "PXAT", 1, "PXAT", 2**50), ("PEXPIREAT", "k", 2**50), 2**50),
+        (("XADD", "s", " 1", "f", "v"), ("XADD", "s", "1-0", "f", "v"), 0),
+        (("XADD", "s", "+1", "2", "v"), ("XADD", "s", "1-0", "2", "v"), 0),
+    ],
+)
+def test_an_effect_reads_unusual_arguments_as_the_datastore_does(replica, words, effect, deadline_ms):
+    replica.other.call("SET", "k", "v")
+    executor = replica.store.executor()
+    work = executor.prepare(request(*words), 2, 0)
+    replica.run(executor.run([work], b"next", lambda: 0))
+    assert [(write[3], write[5]) for write in work.writes] == [(request(*effect or words), deadline_ms)]
+
+
+def test_an_invalid_expiry_hides_no_relative_one_from_the_log(replica):
+    replica.other.call("SET", "k", "v")
+    replica.lead("GETEX", "k", "EX", "x", "EX", 1000)
+    assert replica.other.call("TTL", "k") == -1

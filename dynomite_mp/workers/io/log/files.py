@@ -6,7 +6,7 @@
     SHARD/ballot, SHARD/terms  see replication.log.local_copy and entry_log
     SHARD/identity             its own inode and birth time, which no copy of it has
     SHARD/datastore            the address of the datastore that the replica has last used
-    SHARD/clock                empty; its modification time is a reading of the clock that a full disk had no room for
+    SHARD/clock                empty; its modification time is a reading of the clock that no record may have
     SHARD/changes              see changed_keys
     SHARD/scratch              see scratch; it is unlinked at once
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
