@@ -133,7 +133,7 @@ class Arrivals:
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours = self._marks.setdefault(key, Marks())
-            verdict = judge(page, Marks.unpacked(packed), ours, window, self._own)
+            verdict = judge(page, Marks.unpacked(packed), ours, window, self._own, self._absent)
             if verdict.publishes:
                 self.to_publish[key] = False, WHOLE
             if verdict.takes:

@@ -12,14 +12,14 @@ After a conflict, the shard sends its result to all datacenters, as after any co
 a third datacenter equal too, which may have merged the same writes one by one.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import Enum
 from typing import NamedTuple
 
 from dynomite_mp.protocol.log.entries import OVERWRITE, RELOAD
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, joined
-from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.origins import is_base, place_of
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
 
@@ -53,20 +53,22 @@ class Verdict(NamedTuple):
     publishes: bool = False
 
 
-def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -> Verdict:
-    """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin."""
+def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = ()) -> Verdict:
+    """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin. `absent` are
+    the places that answer no wish."""
     floor, mine = page.values.floor, joined(page.mine, ours.contains)
     is_untouched = not (window.items or ours.writes or ours.value)
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
     is_wanted, seen = bool(theirs.wish), joined(page.values.seen, theirs.contains)
-    skipped = _last_skipped(theirs, floor, ours, window) if is_wanted and page.mode is Mode.MERGES else 0
-    theirs.contains, theirs.wish = seen, 0
-    if not skipped:
+    is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
+    is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
+    theirs.contains, theirs.wish, theirs.supplier = seen, 0, 0
+    if not is_stale:
         theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:
         return Verdict(True, theirs, publishes=is_wanted)
-    news, new_value = theirs.unseen(mine), 0 if skipped else theirs.unseen_value(mine)
+    news, new_value = theirs.unseen(mine), 0 if is_stale else theirs.unseen_value(mine)
     unnamed, items = ours.unseen(seen), window.unseen(0, seen)
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
@@ -80,7 +82,8 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
         return Verdict(not is_kept, publishes=is_kept)
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
-    if news and skipped > max(mark.clock for mark in news):
+    written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
+    if news and max(written, default=0) > max(mark.clock for mark in news):
         return Verdict(False, kept, publishes=True)
     if not (unnamed or items):
         if not news and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
@@ -93,14 +96,3 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int) -
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
     return Verdict(max((mark.clock for mark in news), default=0) > latest, kept, publishes=True)
-
-
-def _last_skipped(theirs: Marks, floor: Seen, ours: Marks, window: KeyWindow) -> int:
-    """Return the clock of the last write that the source has skipped: 0 if there is none, and 1 if it is unknown.
-
-    A shard that cannot repeat a write, such as RENAME, asks for its result. Until that arrives, the shard's vector
-    claims the write, and only the key's marks show that the value lacks it."""
-    applied = joined(joined(floor, theirs.contains), {origin: mark.number for origin, mark in theirs.writes.items()})
-    clocks = [item.clock for item in window.unseen(0, applied) if item.write[0] == RELOAD]
-    clocks += [max(mark.clock, 1) for mark in ours.unseen(applied)]
-    return max(clocks, default=0 if theirs.writes else 1)

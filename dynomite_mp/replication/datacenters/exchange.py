@@ -386,7 +386,8 @@ class Exchange:
         keys = (key for write in (page[1] if page else writes) for key in write[2])
         floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
         marks = yield from self.history.look_up(place, vector, keys, floor)
-        orphaned = self.catch_up.orphaned(mine) if marks else {}
+        marked = {one for own in marks.values() for one in own.writes} - {self._positions.origin}
+        orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
         if page is None:

@@ -56,10 +56,13 @@ class Marks:
     """The number of the entry that has asked for the whole value, if nothing has happened to the key since."""
     contains: Seen = field(default_factory=dict)
     """The value has these writes, even if the shard's positions are lower."""
+    supplier: int = 0
+    """With a wish: the place that is asked, if the value lacks a write that the shard's positions claim. A shard skips
+    a write that it cannot repeat, such as RENAME, and asks for its result."""
 
     @property
     def packed(self) -> bytes:
-        return pack((self.writes, self.value, self.wish, self.contains))
+        return pack((self.writes, self.value, self.wish, self.contains, self.supplier if self.wish else 0))
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
@@ -130,10 +133,13 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number, clock = OWN, own_number, entry.clock
-        for kind, _, keys, *_ in writes:
+        for kind, _, keys, _, content, _ in writes:
             for key in keys if kind != EXPECT else ():
                 changed.add(key)
                 own = marks[key]
+                if kind == WANTED:
+                    place, is_needed, *_ = unpack(content)
+                    own.supplier = place if is_needed else own.supplier if own.wish else 0
                 own.wish = number if kind == WANTED else own.wish if source == FROM_REMOTE else 0
                 if fields or kind in (PUBLISHED, RESTATE):
                     own.value, own.contains = (origin, number, clock), fields[0] if fields else own.contains

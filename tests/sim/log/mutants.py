@@ -183,8 +183,8 @@ def with_the_source_always_winning():
     """A whole value replaces a key, whichever side has written it."""
     judge = arrivals.judge
 
-    def judging(page, theirs, _ours, _window, own):
-        return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), own)
+    def judging(page, theirs, _ours, _window, *others):
+        return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), *others)
 
     return mock.patch.object(arrivals, "judge", judging)
 
