@@ -24,7 +24,7 @@ Placement = tuple[str, ...]
 class Databases(NamedTuple):
     served: int = 0
     leaves_others: bool = False
-    """The other databases of the datastore may belong to another application."""
+    """The other databases of the datastore have keys, which may belong to another application."""
 
     def conflicts_with(self, other: "Databases") -> bool:
         """Return whether one node would replicate into a database that the other one must not change."""

@@ -101,7 +101,7 @@ class LinkSecurity:
         old, self.credentials, self._slab = self.credentials, credentials, slab
         place = config.datacenter, config.rack
         self.placement = config.data_store.name.lower(), config.hash, config.hash_tag.decode("latin-1")
-        self.databases = Databases(config.databases, config.leaves_databases)
+        self.databases = self.databases._replace(served=config.databases)
         identity = ClusterIdentity(credentials.cluster_names, credentials.cluster_keys, place)
         self._contexts = {}
         was, now = ((one.peers and one.peers.trust, one.peer_tls) for one in (old, credentials))

@@ -250,6 +250,15 @@ def test_a_node_with_more_databases_does_not_reach_those_of_another_application(
         assert ask(store, "GET", "other", database=3) == b"1"
 
 
+def test_nodes_may_differ_in_databases_while_the_excluded_ones_are_empty(nodes):
+    narrow, _, wide = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}})
+    with kit.server() as store:
+        narrow.conf |= {"servers": servers_of(store), "databases": 1}
+        Cluster(made).start()
+        wait_for(lambda: wide.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
+        assert narrow.call("GET", "k") == b"v"
+
+
 def test_under_fan_out_the_datastore_of_a_stopped_node_replaces_no_keys(nodes):
     node, _, stopped = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout")
     with kit.server() as store:

@@ -17,6 +17,7 @@ T = TypeVar("T")
 ANSWER_S: Final = 2.0
 PAGE_KEYS: Final = 1000
 KEYS: Final = re.compile(rb"(?m)^(?:db\d+:keys=|STAT curr_items )(\d+)")
+DATABASES: Final = re.compile(rb"(?m)^db(\d+):keys=[1-9]")
 BYTES: Final = re.compile(rb"(?m)^(?:used_memory_dataset:|STAT bytes )(\d+)")
 USED: Final = re.compile(rb"(?m)^(?:used_memory:|STAT bytes )(\d+)")
 LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
@@ -58,13 +59,14 @@ def _ids_in(told: bytes, context: WorkerContext) -> tuple[str, ...]:
     return tuple(map(bytes.decode, IDS.findall(told))) or memcached_ids(dict(STATS.findall(told)), context.config)
 
 
-async def identify(context: WorkerContext, path: RequestPath) -> str | None:
-    """Return an id that lasts while the datastore runs, "" if it has none, or None if it does not answer."""
+async def identify(context: WorkerContext, path: RequestPath) -> tuple[str, int] | None:
+    """Return an id that lasts while the datastore runs, or "", and its last database with keys. None: no answer."""
 
-    def job() -> Job[str]:
+    def job() -> Job[tuple[str, int]]:
         (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
         # The master_replid of Redis changes at a backup. But a copy of a disk engine's files has the same run_id.
-        return " ".join(_ids_in(told, context)[: None if ON_DISK in told else 1])
+        ids = _ids_in(told, context)[: None if ON_DISK in told else 1]
+        return " ".join(ids), max(map(int, DATABASES.findall(told)), default=0)
 
     return await _run(context, path, job)
 

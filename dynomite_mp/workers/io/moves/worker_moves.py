@@ -149,7 +149,7 @@ class WorkerMoves:
 
     async def _identify(self) -> None:
         if self._context.config.datastore is not None and (found := await identify(self._context, self._path)):
-            self._placement.note_datastore(found)
+            self._placement.note_datastore(*found)
 
     async def await_members(self) -> None:
         """Return when a node that knows no other node may serve. It may have replaced a member whose file names no

@@ -54,9 +54,12 @@ class PlacementWatch:
         self._cluster = name
         self._judge()
 
-    def note_datastore(self, datastore_id: str) -> None:
-        self._datastore = datastore_id
-        self._datastores.add(datastore_id)
+    def note_datastore(self, datastore_id: str, last_database: int = 0) -> None:
+        """`last_database` is the last one with keys."""
+        if datastore_id:
+            self._datastore = datastore_id
+            self._datastores.add(datastore_id)
+        SECURITY.databases = SECURITY.databases._replace(leaves_others=last_database >= SECURITY.databases.served)
         self._judge()
 
     def swap(self, topology: Topology, links: Iterable[PeerLink], *, is_member: bool) -> None:
