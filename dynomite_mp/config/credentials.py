@@ -12,9 +12,10 @@ import ipaddress
 import os
 import ssl
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from dynomite_mp.config.settings import Config
 from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls
@@ -133,9 +134,11 @@ def read_credentials(config: Config) -> Credentials:
 def check_renewal(old: Credentials, new: Credentials) -> None:
     """Raise ConfigError if those who trusted a certificate would refuse its successor, or if no new CA is valid."""
     for before, after in (old.server, new.server), (old.datastore, new.datastore), (old.peers, new.peers):
-        if after and after.expiries and after.ca not in (b"", before and before.ca):
+        if after is None or not after.expiries:  # it has no files, as when cluster_key supplies the certificates
+            continue
+        if after.ca not in (b"", before and before.ca):
             _check_authorities(after)
-        if before and after and before.is_vouched_for and after.chain and after.ca and not after.is_vouched_for:
+        if before and before.is_vouched_for and after.chain and after.ca and not after.is_vouched_for:
             if after is not new.peers and not _handshake_error(after, b"", is_server=True):
                 continue
             raise ConfigError(
@@ -171,25 +174,30 @@ def _check_without_ca_file(before: TlsFiles, after: TlsFiles) -> None:
         )
 
 
-def check_names(old: Credentials, new: Credentials, config: Config) -> None:
-    """Raise ConfigError if the clients' certificate drops the node's own address, or all of its names.
+def check_names(old: Credentials, new: Credentials, config: Config, in_use: Iterable[str] = ()) -> None:
+    """Raise ConfigError if the clients' certificate drops the node's own address, a name `in_use`, or all of its names.
 
     Such a certificate is probably another node's. Some names may go, as when a cluster shrinks.
     """
     if old.server is None or new.server is None or old.server.chain == new.server.chain:
         return
     shared = {(config.peer_tls_name or "").lower()}
-    before, after = _names_in(old.server.chain) - shared, _names_in(new.server.chain)
+    (old_names, old_common), (after, new_common) = _names_in(old.server), _names_in(new.server)
+    before = old_names - shared
     lost = {name for name in before if not any(_covers(one, name) or _covers(name, one) for one in after)}
     addresses = config.tls_listen, config.stats_listen, config.client_advertise or config.advertise or config.dyn_listen
     own = {address.host.lower() for address in addresses if address}
-    was_named, is_named = ({host for host in own for one in names if _covers(one, host)} for names in (before, after))
-    if missed := lost if lost == before else was_named - is_named:
+    was_named = _covered(own, before) | _covered(in_use, old_names | old_common)
+    if missed := lost if lost and lost == before else was_named - _covered(was_named, after | new_common):
         raise ConfigError(
             f"{new.server.expiries[0].setting}: the new certificate does not name {min(missed)}, as the old one does",
             "issue one with that name, or with an address as IP: and not DNS:; if no client uses the name any more,"
             " restart the node",
         )
+
+
+def _covered(hosts: Iterable[str], names: set[str]) -> set[str]:
+    return {host for host in hosts for name in names if _covers(name, host)}
 
 
 def _covers(name: str, host: str) -> bool:
@@ -205,17 +213,21 @@ def _is_address(host: str) -> bool:
     return True
 
 
-def _names_in(chain: bytes) -> set[str]:
-    """Return the DNS names and addresses of the first certificate. Clients ignore an address that is a DNS name."""
-    from cryptography import x509
+def _names_in(files: TlsFiles) -> tuple[set[str], set[str]]:
+    """Return the certificate's DNS names and addresses, and the common names that count if it has no DNS name.
 
-    extensions = (extension.value for extension in x509.load_pem_x509_certificate(chain).extensions)
-    names = (name for one in extensions if isinstance(one, x509.SubjectAlternativeName) for name in one)
-    return {
-        str(name.value).lower()
-        for name in names
-        if isinstance(name, x509.IPAddress) or (isinstance(name, x509.DNSName) and not _is_address(name.value))
-    }
+    Clients ignore an address that is a DNS name. OpenSSL reads the names, because `cryptography` refuses some
+    extensions that clients accept.
+    """
+    client = TlsFiles(ca=files.chain).context(is_server=False, verify=ssl.CERT_NONE)
+    session: Any = _handshake(files.context(is_server=True, verify=ssl.CERT_NONE), client, is_server=True)
+    fields = session._sslobj.get_unverified_chain()[0].get_info()  # `getpeercert` would fail for an expired one
+    alternatives = fields.get("subjectAltName", ())
+    names = {name.lower() for kind, name in alternatives if kind == "DNS" and not _is_address(name)}
+    addresses = {str(ipaddress.ip_address(name)) for kind, name in alternatives if kind == "IP Address"}
+    subject = (pair for part in fields.get("subject", ()) for pair in part)
+    common = {name.lower() for kind, name in subject if kind == "commonName" and not _is_address(name)}
+    return names | addresses, set() if names else common
 
 
 def trusting(ca_file: str | Path | None) -> ssl.SSLContext:
@@ -269,8 +281,11 @@ def _peer_files(config: Config) -> TlsFiles:
     from cryptography import x509
     from cryptography.x509.oid import ExtendedKeyUsageOID
 
-    extensions = [extension.value for extension in x509.load_pem_x509_certificate(files.chain).extensions]
     setting = files.expiries[0].setting
+    try:
+        extensions = [extension.value for extension in x509.load_pem_x509_certificate(files.chain).extensions]
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as failure:
+        raise ConfigError(f"{setting}: an extension is invalid ({failure})", "issue another certificate") from None
     names = [name for one in extensions if isinstance(one, x509.SubjectAlternativeName) for name in one]
     if files.name.lower() not in (name.value.lower() for name in names if isinstance(name, x509.DNSName)):
         raise ConfigError(
@@ -365,15 +380,21 @@ def _handshake_error(files: TlsFiles, trusted: bytes, *, is_server: bool) -> str
     own = replace(files, ca=b"" if is_server else files.chain).context(is_server=is_server, verify=ssl.CERT_NONE)
     other = replace(files, ca=trusted).context(is_server=not is_server)
     other.check_hostname = False
-    one_way, other_way = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = own.wrap_bio(one_way, other_way, is_server), other.wrap_bio(other_way, one_way, not is_server)
     try:
-        for end in ends * HANDSHAKE_ROUNDS:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                end.do_handshake()
+        _handshake(own, other, is_server=is_server)
     except ssl.SSLError as failure:
         return str(getattr(failure, "verify_message", None) or failure.reason)
     return ""
+
+
+def _handshake(own: ssl.SSLContext, other: ssl.SSLContext, *, is_server: bool) -> ssl.SSLObject:
+    """Connect two contexts in memory, and return the other side's session."""
+    one_way, other_way = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = own.wrap_bio(one_way, other_way, is_server), other.wrap_bio(other_way, one_way, not is_server)
+    for end in ends * HANDSHAKE_ROUNDS:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return ends[1]
 
 
 def _has_signed(issuer: "x509.Certificate", certificate: "x509.Certificate") -> bool:

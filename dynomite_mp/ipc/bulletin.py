@@ -216,6 +216,8 @@ class Bulletin:
     conflicts: tuple[ConflictRow, ...] = ()
     fanout: tuple[str, ...] = ()
     """Why the node replicates by fan-out, if it does."""
+    server_names: tuple[str, ...] = ()
+    """The host names that connected TLS clients have asked for."""
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
@@ -223,6 +225,7 @@ class Bulletin:
 
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
+LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert
 LOG_ROWS: Final[dict[str, Any]] = {
     "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,
     "replicas": ReplicaRow,
@@ -231,10 +234,11 @@ LOG_ROWS: Final[dict[str, Any]] = {
 
 
 def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
-    """Encode a bulletin in at most `limit_bytes`. Rows are dropped from the end of `keys`, so replicas first."""
+    """Encode a bulletin in at most `limit_bytes`. Rows are dropped from the end of `keys`."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ("fanout", "alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS)
+    keys = ["fanout", "alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS]
+    keys += ["server_names"] if bulletin.server_names else []
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -267,6 +271,7 @@ def decode(value: bytes) -> Bulletin:
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
         fanout=tuple(text for text, *_ in document.get("fanout", ())),
+        server_names=tuple(text for text, *_ in document.get("server_names", ())),
         **{key: _rows(kind, document.get(key, ())) for key, kind in LOG_ROWS.items()},
     )
 
@@ -326,6 +331,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
         fanout=tuple(text for bulletin in bulletins for text in bulletin.fanout),
+        server_names=tuple(name for bulletin in bulletins for name in bulletin.server_names),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
         **{key: tuple(row for bulletin in bulletins for row in getattr(bulletin, key)) for key in LOG_ROWS},
     )

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOSS, UNSYNCED
+from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, UNSYNCED
 from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -367,4 +367,6 @@ def _notices(survey: Survey) -> Iterator[Finding]:
             by_text.setdefault(text, []).append(name)
     for text, names in by_text.items():
         severity, check = (WARNING, "disk") if text.startswith(UNSYNCED) else (NOTE, "notice")
+        if text.startswith(LOCKED_OUT):
+            severity, check = WARNING, "certificate"
         yield Finding(severity, check, f"{_named(survey, names)}: {text}", "The node's log has more.", tuple(names))

@@ -7,7 +7,7 @@ credentials stay in force and carry the reason, which `status` shows.
 import contextlib
 import hashlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -17,6 +17,7 @@ from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, check_
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.errors import ConfigError
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.node import credential_memory
 
 LOOK_MS: Final = 10_000
@@ -27,14 +28,17 @@ logger = logging.getLogger(__name__)
 class CredentialWatch:
     """Keeps the credentials current. `announce()` tells the workers that the file `fd` has new ones.
 
-    `try_out(old, new, config)` raises ConfigError if others would refuse the new ones.
+    `try_out(old, new, config)` raises ConfigError if others would refuse the new ones. `server_names()` returns the
+    host names by which clients are connected.
     """
 
     def __init__(
         self, credentials: Credentials, announce: Callable[[], None], now_ms: int,
         try_out: Callable[[Credentials, Credentials, Config], None] = lambda *_arguments: None,
+        server_names: Callable[[], Iterable[str]] = tuple,
     ) -> None:  # fmt: skip
         self._try_out = try_out
+        self._server_names = server_names
         self.credentials = credentials
         self.fd = credential_memory.create()
         self._announce = announce
@@ -54,14 +58,16 @@ class CredentialWatch:
         try:
             new = replace(read_credentials(config), failed_reloads=old.failed_reloads)
             check_renewal(old, new)
-            check_names(old, new, config)
+            check_names(old, new, config, self._server_names())
             self._try_out(old, new, config)
             self._seen = digests
-        except ConfigError as problem:
+        except Exception as failure:  # no file may end a running node
+            is_expected = isinstance(failure, ConfigError)
+            problem = str(failure) if is_expected else f"the new credentials cannot be checked: {failure!r}"
             self._seen = None  # so that putting the old files back ends the error
-            new = replace(old, reload_error=str(problem), failed_reloads=old.failed_reloads + 1)
+            new = replace(old, reload_error=problem, failed_reloads=old.failed_reloads + 1)
             if new.reload_error != old.reload_error:
-                logger.error("%s; the old certificates and keys stay in use", problem)
+                logger.error("%s; the old certificates and keys stay in use", problem, exc_info=not is_expected)
         if (new.server, new.datastore, new.peers) != (old.server, old.datastore, old.peers):
             logger.log(log.NOTICE, "new certificates are in use")
         if new != old:
@@ -69,6 +75,12 @@ class CredentialWatch:
             credential_memory.write(self.fd, new)
             self._announce()
         return new.reload_error
+
+
+def server_names_in(slab: Slab) -> tuple[str, ...]:
+    from dynomite_mp.metrics.node import read_cluster  # late, so that the datastore starts first
+
+    return read_cluster(slab).server_names
 
 
 def _digests(config: Config) -> list[bytes]:

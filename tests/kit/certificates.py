@@ -29,7 +29,7 @@ class Authority:
         self.file.write_bytes(certificate.sign((parent or self)._key, hashes.SHA256()).public_bytes(PEM))
         self._chain = self.file.read_bytes() + parent._chain if parent else b""
 
-    def issue(self, stem, *names, common_name=None, seconds=30 * 86400, password=None, usages=()):
+    def issue(self, stem, *names, common_name=None, seconds=30 * 86400, password=None, usages=(), extension=None):
         """Write STEM.crt and STEM.key, and return their paths. `names` are DNS names, addresses or URIs."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = self._builder(_name(common_name or stem), key, seconds)
@@ -37,6 +37,8 @@ class Authority:
             builder = builder.add_extension(x509.SubjectAlternativeName(map(_alternative, names)), False)
         if usages:
             builder = builder.add_extension(x509.ExtendedKeyUsage(usages), False)
+        if extension:
+            builder = builder.add_extension(extension, False)
         locked = serialization.BestAvailableEncryption(password) if password else serialization.NoEncryption()
         contents = {
             self.folder / f"{stem}.crt": builder.sign(self._key, hashes.SHA256()).public_bytes(PEM) + self._chain,

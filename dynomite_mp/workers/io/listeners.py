@@ -14,6 +14,7 @@ import math
 import os
 import socket
 import time
+from collections import Counter
 from functools import partial
 from typing import Any
 
@@ -35,6 +36,7 @@ log = logging.getLogger("dynomite_mp.io")
 ACCEPT_PAUSE_S = 0.1
 REPORT_S = 60.0
 HANDSHAKES_MOST = 4096  # of clients at a time, about 40 KB each; further clients wait in the backlog
+SERVER_NAMES_MOST = 8
 USER_FIELDS = {ClientUser.CN: "commonName", ClientUser.URI: "URI"}
 
 
@@ -48,6 +50,9 @@ class Listeners:
         self._gates: list[PeerGate] = []
         self._handshakes: dict[ClientConn, float] = {}  # TLS clients, and when they were accepted
         self._tls_listeners: list[Listener] = []
+        self._named: dict[ClientConn, str] = {}  # TLS clients, and the host name that each has asked for
+        self.server_names: tuple[str, ...] = ()
+        """The most frequent of those names, at the last tick."""
         self._path = path
         self._gauges = gauges
         self._key = key
@@ -110,6 +115,8 @@ class Listeners:
         """Forget closed connections, and end TLS handshakes that take too long. Time in the queue does not count."""
         self.set_has_master(self._has_master)
         self._gates = [gate for gate in self._gates if gate.conn.fd >= 0]
+        self.server_names = tuple(name for name, _ in Counter(self._named.values()).most_common(SERVER_NAMES_MOST))
+        self._named = {client: name for client, name in self._named.items() if client.fd >= 0}
         for client, accepted_s in list(self._handshakes.items()):
             tls = client.tls
             if client.fd < 0 or tls is None:
@@ -143,7 +150,8 @@ class Listeners:
         if tls.failure is not None:
             _report(client, SECURITY.refusal_of(tls.failure, is_peer=False))
             return
-        SECURITY.count("tls_handshakes")
+        if name := SECURITY.admit_client(tls):
+            self._named[client] = name
         field = USER_FIELDS.get(SECURITY.credentials.client_user)
         if field and (names := certificate_field(tls, field)):
             self._sessions.log_in_by_certificate(self._path.conversations.session_of(client), names)
@@ -178,7 +186,7 @@ def _text(address: Any) -> str:
 
 
 def _report(client: ClientConn, refusal: Refusal) -> None:
-    SECURITY.report(f"a client at {client.address.rpartition(':')[0] or 'this host'}", refusal, is_peer=False)
+    SECURITY.refuse_client(client.address.rpartition(":")[0] or "this host", refusal)
 
 
 def _refuse_tls(fd: int) -> None:

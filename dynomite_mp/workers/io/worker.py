@@ -323,8 +323,8 @@ class IoWorker(Worker):
         # All io workers see the same members, so only the first reports them.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._shown_links()))
         links = replace(self._log.report(links), fanout=(self._mode.obstacle,) if self._mode.obstacle else ())
-        alerts = (*SECURITY.alerts(), *self._moves.tick())
-        self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates())))
+        alerts, names = (*SECURITY.alerts(), *self._moves.tick()), self._listeners.server_names
+        self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates(), server_names=names)))
         self.proxies.flush()
 
     # ---- settings that change while the worker runs

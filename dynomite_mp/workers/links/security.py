@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from dynomite_mp.config.credentials import Credentials, TlsFiles
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientAuth, PeerTls
-from dynomite_mp.ipc.bulletin import CertificateRow
+from dynomite_mp.ipc.bulletin import LOCKED_OUT, CertificateRow
 from dynomite_mp.ipc.counters import SlabWriter
 from dynomite_mp.membership.profiles import PLACEMENT, Databases, Placement
 from dynomite_mp.protocol.dnode.introduction import Claim, ClusterIdentity, Refusal
@@ -33,6 +33,7 @@ SHOWN_S: Final = 15.0  # in `status`; a refused node tries again every second
 REFUSALS_KEPT: Final = 64
 REFUSALS_SHOWN: Final = 8
 NEEDS_TLS: Final = "plain text, but one node has peer_tls: require"
+CERTIFICATE_FAILURES: Final = ("untrusted", "rejected", "expired", "no_certificate")
 VERIFY: Final = {
     ClientAuth.NO: ssl.CERT_NONE,
     ClientAuth.OPTIONAL: ssl.CERT_OPTIONAL,
@@ -95,6 +96,10 @@ class LinkSecurity:
         self._trusted: frozenset[bytes] = frozenset()
         self._contexts: dict[str, ssl.SSLContext] = {}
         self._refused: dict[str, _Refused] = {}
+        self._server_names: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()  # by TLS session
+        self._is_untried = False  # no client has connected since the clients' TLS settings changed
+        self._client_failure = ""
+        self._client_failed_s = 0.0
 
     def take(self, credentials: Credentials, config: Config, slab: SlabWriter | None = None) -> None:
         """Use these credentials for new connections, and review the open links between nodes."""
@@ -104,6 +109,8 @@ class LinkSecurity:
         self.databases = self.databases._replace(served=config.databases)
         identity = ClusterIdentity(credentials.cluster_names, credentials.cluster_keys, place)
         self._contexts = {}
+        if old.server and (old.server, old.client_auth) != (credentials.server, credentials.client_auth):
+            self._is_untried, self._client_failure = True, ""
         was, now = ((one.peers and one.peers.trust, one.peer_tls) for one in (old, credentials))
         if was != now or self.identity != identity:
             self.identity = identity
@@ -152,7 +159,11 @@ class LinkSecurity:
     def from_client(self, on_handshake: Callable[[Any], object]) -> TlsLayer:
         verify = VERIFY[self.credentials.client_auth]
         context = self._context("clients", self.credentials.server, is_server=True, verify=verify)
+        context.sni_callback = self._note_server_name
         return TlsLayer(context, is_urgent=False, on_handshake=on_handshake)
+
+    def _note_server_name(self, session: object, name: str | None, _context: object) -> None:
+        self._server_names[session] = (name or "").lower()
 
     def from_peer(self, on_handshake: Callable[[Any], object]) -> TlsLayer:
         return TlsLayer(self._context("peers in", self.credentials.peers, is_server=True), on_handshake=on_handshake)
@@ -219,6 +230,17 @@ class LinkSecurity:
         if self._slab is not None:
             self._slab.count(name)
 
+    def admit_client(self, tls: TlsLayer) -> str:
+        """Count a client's handshake. Return the host name that it has asked for, or ""."""
+        self.count("tls_handshakes")
+        self._is_untried, self._client_failure = False, ""
+        return self._server_names.pop(tls.session, "")
+
+    def refuse_client(self, host: str, refusal: Refusal) -> None:
+        self.report(f"a client at {host}", refusal, is_peer=False)
+        if self._is_untried and refusal.kind in CERTIFICATE_FAILURES:
+            self._client_failure, self._client_failed_s = f"a client at {host} failed: {refusal}", time.monotonic()
+
     def report(self, what: str, refusal: Refusal, *, is_peer: bool = True) -> None:
         """Count a refused connection. Log it once a minute, and show a peer's in `status`."""
         if refusal.kind:
@@ -236,6 +258,8 @@ class LinkSecurity:
         """Return the problems that `status` shows."""
         since_s = time.monotonic() - SHOWN_S
         recent = [text for text, one in self._refused.items() if one.is_peer and one.last_s > since_s]
+        if self._client_failure and self._client_failed_s > since_s:
+            recent.insert(0, f"{LOCKED_OUT}, and {self._client_failure}")
         error = self.credentials.reload_error
         return (*([f"the old certificates and keys stay in use: {error}"] if error else []), *recent[:REFUSALS_SHOWN])
 

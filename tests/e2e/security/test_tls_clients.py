@@ -207,6 +207,37 @@ def test_certificates_reload_and_connections_stay(node, ca):
         assert client.call("PING") == b"PONG"
 
 
+def test_a_renewal_that_locks_clients_out_is_refused_or_reported(nodes, tmp_path):
+    node, ca, other = nodes.make(), Authority(tmp_path), Authority(tmp_path, "other")
+    node.conf |= ca.settings("node", node.host, "shop.example") | {"tls_listen": f"{node.host}:{TLS_PORT}"}
+    (tmp_path / "both.crt").write_bytes(ca.file.read_bytes() + other.file.read_bytes())
+    node.conf["tls_ca_file"] = str(tmp_path / "both.crt")
+    node.start()
+
+    def connect(trusted):
+        sock = socket.create_connection((node.host, TLS_PORT), 20)
+        return trusted.client_context().wrap_socket(sock, server_hostname="shop.example")
+
+    def has_problem(text):
+        return any(text in line for line in node.status()["problems"])
+
+    def is_reported():
+        with contextlib.suppress(ssl.SSLCertVerificationError):
+            connect(ca).close()
+        health = node.command("health", "--conf", str(node.conf_path)).stdout
+        return "DEGRADED" in health and "no client has connected with the new TLS settings" in health
+
+    other.issue("node", node.host, "shop.example")
+    reload(node)
+    wait_for(is_reported, 60, what="the warning")
+    with connect(other):
+        wait_for(lambda: not has_problem("no client has connected"), what="the end of the warning")
+        other.issue("node", node.host)
+        reload(node)
+        wait_for(lambda: has_problem("does not name shop.example"), what="the refusal")
+        connect(other).close()
+
+
 def test_the_password_of_the_datastore_is_never_shown(node):
     with node.connect() as client:
         assert client.call("CONFIG", "GET", "requirepass") == [b"requirepass", b""]

@@ -164,3 +164,45 @@ def test_without_a_ca_file_a_chain_is_compared_with_the_old_one(tmp_path, monkey
         assert (watch.credentials.server == first.server) == bool(reason)
     finally:
         os.close(watch.fd)
+
+
+@pytest.fixture
+def watching(request):
+    def watch_of(settings, **options):
+        config = build({"tls_listen": "127.0.0.1:8102", "dyn_listen": "127.0.0.1:8101", **settings})
+        watch = CredentialWatch(read_credentials(config), lambda: None, now_ms=0, **options)
+        request.addfinalizer(lambda: os.close(watch.fd))
+        return watch, config
+
+    return watch_of
+
+
+def test_only_the_peers_judge_a_change_from_files_to_the_cluster_key(tmp_path, watching):
+    watch, config = watching(Authority(tmp_path).settings("node", PEER_NAME) | USES[1] | {"cluster_key": "k" * 32})
+    assert not watch.read(replace(config, peer_tls_name=None))
+
+
+def test_a_certificate_that_only_openssl_reads_is_used_for_clients(tmp_path, watching):
+    ca = Authority(tmp_path)
+    files = ca.settings("node", PEER_NAME, "::1")
+    (watch, config), (peers, peer_config) = watching(files), watching(files | USES[1])
+    no_ca_with_path_length = x509.UnrecognizedExtension(x509.OID_BASIC_CONSTRAINTS, bytes.fromhex("3003020100"))
+    ca.issue("node", PEER_NAME, "::1", extension=no_ca_with_path_length)
+    assert not watch.read(config)
+    assert "an extension is invalid" in peers.read(peer_config)
+
+
+def test_an_unexpected_error_in_a_check_keeps_the_old_files(tmp_path, watching):
+    ca = Authority(tmp_path)
+    watch, config = watching(ca.settings("node"), try_out=lambda *_arguments: 1 / 0)
+    first = watch.credentials.server
+    ca.issue("node")
+    assert "ZeroDivisionError" in watch.read(config) and watch.credentials.server == first
+
+
+@pytest.mark.parametrize("in_use", ["a.example", "unnamed.example"])
+def test_a_common_name_must_stay_only_if_clients_use_it(tmp_path, watching, in_use):
+    ca = Authority(tmp_path)
+    watch, config = watching(ca.settings("node", common_name="a.example"), server_names=lambda: [in_use])
+    ca.issue("node", common_name="b.example")
+    assert bool(watch.read(config)) == (in_use == "a.example")
