@@ -10,7 +10,9 @@
 The server cuts a torn tail too, but only back to the last complete command. A MULTI then stays open in the file, and
 the next EXEC that is appended executes half a transaction at the following start.
 
-A rewrite begins a new file before the earlier one is synced, so a power failure can tear that one too.
+A rewrite begins a new file before the earlier one is synced, so a power failure can tear that one too. If it
+loses whole transactions, it looks intact. So ENDS has the size of each file that the server has closed. After a power
+failure, a closed file without a size counts as torn. The later files then have only writes that were not yet synced.
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -25,7 +27,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from dynomite_mp import checked_files
+from dynomite_mp import checked_files, page_cache
+from dynomite_mp.atomic_file import sync_directory
 from dynomite_mp.datastore.redis.append_only_scan import scan_commands
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
@@ -35,6 +38,7 @@ log = logging.getLogger("dynomite_mp.supervisor")
 FOLDER: Final = "appendonlydir"
 SINGLE_FILE: Final = "appendonly.aof"  # before Redis 7
 MANIFEST: Final = "appendonly.aof.manifest"
+ENDS: Final = "ends.json"
 NAME: Final = re.compile(r"appendonly\.aof\.(\d+)\.(base|incr)\.(rdb|aof)")
 MANIFEST_LINE: Final = re.compile(r"file (\S+) seq (\d+) type ([bih])( (start|end)offset -?\d+)*")
 REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
@@ -46,17 +50,20 @@ class Damaged(Exception):
     """No prefix of the files can be loaded."""
 
 
-def check(directory: Path, *, has_replicas: bool) -> None:
+def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> None:
     """Make the files in the server's directory safe to load. Raise StoreError if that would drop the only copy."""
     try:
         if not (files := _files_in_order(directory)):
             return
         if unreadable := next((path for path in files if not checked_files.is_readable(path)), None):
             raise Damaged(f"{unreadable} has an unreadable sector")
+        ends, is_current = _noted_ends(directory / FOLDER)
+        needs_ends = has_replicas and is_current is False and not syncs_each
         while True:
             newest = files.pop(0)  # of those that stay
             end, is_damaged = _scan(newest, has_replicas)
-            if not files or end < newest.stat().st_size:
+            is_short = end < ends[newest.name] if newest.name in ends else needs_ends and ".incr." in newest.name
+            if not files or is_short or end < newest.stat().st_size:
                 break
         if files and not (has_replicas and ".incr." in newest.name):
             raise Damaged(f"{newest} is damaged")
@@ -76,6 +83,37 @@ def check(directory: Path, *, has_replicas: bool) -> None:
             _cut(later, 0, directory.parent, f"follows the damage in {newest.name}")
     if end < newest.stat().st_size:
         _cut(newest, end, directory.parent, "is damaged" if is_damaged else "")
+    if files or is_current is False:  # `note_ends` begins anew
+        (directory / FOLDER / ENDS).unlink(missing_ok=True)
+        sync_directory(directory / FOLDER)
+
+
+def note_ends(directory: Path) -> None:
+    """Sync the files of commands that the server has closed, and store their sizes. Raise OSError or Damaged."""
+    folder = directory / FOLDER
+    noted, is_current = _noted_ends(folder)
+    if is_current is False or not (folder / MANIFEST).exists():  # `check` or the first start is still to come
+        return
+    listed = _listed(folder / MANIFEST)
+    closed = [name for name in sorted(listed, key=listed.__getitem__)[:-1] if name.endswith(".aof")]
+    ends = {name: noted[name] if name in noted else _synced_size(folder / name) for name in closed}
+    if ends != noted or is_current is None:
+        checked_files.write(folder / ENDS, {"ends": ends, "page_cache": page_cache.identity(folder).decode()})
+
+
+def _noted_ends(folder: Path) -> tuple[dict[str, int], bool | None]:
+    """Return the stored sizes, and whether their page cache still exists. None: nothing readable is stored."""
+    try:
+        fields = checked_files.read(folder / ENDS)
+        return fields["ends"], not page_cache.has_ended(fields["page_cache"].encode(), folder)
+    except (FileNotFoundError, ValueError, KeyError):
+        return {}, None
+
+
+def _synced_size(path: Path) -> int:
+    with path.open("rb") as file:
+        os.fdatasync(file.fileno())
+        return os.fstat(file.fileno()).st_size
 
 
 def move_away(directory: Path, why: str) -> None:

@@ -135,8 +135,9 @@ cdef class RedisExecutor:
             for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, clock_ms()))):
                 plan.writes = writes
         if hash_writes := hash_writes_of(plans):
+            checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
             plan = [plan for plan in plans if plan.writes].pop()
-            plan.writes = [*plan.writes, *(yield from self.field_deadlines.checks(hash_writes))]
+            plan.writes = [*plan.writes, *checks]
         for work in works:
             take_results(work)
         return entry.executed

@@ -5,23 +5,33 @@
 A late follower would create that field anew without a deadline, and would find no field to persist or renew. If its
 deadlines differ from the leader's, it reloads the hash.
 
+Invariant: the checks cover all that the entry derives from such a field, also in the target of a RENAME or COPY.
+
 The leader reads the deadlines right after the transaction, and only while its datastore has such fields.
 """
 
 import re
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from copy import deepcopy
+from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.datastore.redis.transactions import Transactions
+from dynomite_mp.datastore.redis.per_write import split_name
+from dynomite_mp.datastore.redis.transactions import Step, Transactions
 from dynomite_mp.protocol.log.entries import EXPECT, Write
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CONCERNED: Final = re.compile(
-    rb"(?i)\*\d+\r\n\$\d+\r\n(?:(hincrby|hincrbyfloat)|(hsetex|hgetex|hpersist|hp?expire(?:at)?)|restore)\r\n"
+    rb"(?i)\*\d+\r\n\$\d+\r\n(?:(hincrby|hincrbyfloat)|(hsetex|hgetex|hpersist|hp?expire(?:at)?)|(hdel|hgetdel)"
+    rb"|restore)\r\n"
 )
+CARRYING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:rename|renamenx|copy)\r\n")
+CREATING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\nh(?:m?set|incrby)")
 EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 
 
@@ -34,8 +44,8 @@ class FieldDeadlines:
     def forget_old(self) -> None:
         self._is_outdated |= self._are_in_use
 
-    def checks(self, writes: Sequence[Write]) -> Job[list[Write]]:
-        """Return the checks for the end of an entry with these writes."""
+    def checks(self, writes: Sequence[Write], operations: Iterable[Sequence[Write]]) -> Job[list[Write]]:
+        """Return the checks for the end of an entry. `writes` has at least those of its writes that are CONCERNED."""
         matches = [(found, write) for write in writes if (found := CONCERNED.match(write[3]))]
         were_in_use = self._are_in_use = self._are_in_use or any(found[2] for found, _ in matches)
         self._is_outdated |= any(not found.lastindex for found, _ in matches)  # a value may bring such fields
@@ -44,15 +54,51 @@ class FieldDeadlines:
             self._are_in_use, self._is_outdated = any(map(int, EXPIRING_HASHES.findall(sizes))), False
         if not (were_in_use or self._are_in_use):
             return []
-        fields: dict[tuple[int, bytes, bytes], dict[bytes, None]] = {}  # by database, name and key
-        for found, (_, database, names, command, _, _) in (one for one in matches if one[0].lastindex):
-            words = words_in(command)
-            named = fields.setdefault((database, names[0], words[1]), {})
-            named |= dict.fromkeys(words[2:3] if found[1] else _fields_in(words))
-        asked = {one: request(b"HPEXPIRETIME", one[2], b"FIELDS", len(own), *own) for one, own in fields.items()}
-        replies = yield from self._transactions.one_by_one([(one[0], command) for one, command in asked.items()], 2)
-        answered = zip(asked.items(), replies, strict=True)
-        return [(EXPECT, one[0], (one[1],), own, reply, 0) for (one, own), reply in answered if not is_error(reply)]
+        hashes = _written_hashes(chain.from_iterable(operations))
+        asked = [(name, step) for name, written in hashes.items() for step in written.questions(*split_name(name))]
+        replies = yield from self._transactions.one_by_one([step for _, step in asked], 2)
+        answered = zip(asked, replies, strict=True)
+        return [(EXPECT, db, (name,), own, reply, 0) for (name, (db, own)), reply in answered if not is_error(reply)]
+
+
+@dataclass(slots=True)
+class WrittenHash:
+    """The parts of a hash that a late follower may get wrong."""
+
+    fields: set[bytes] = field(default_factory=set)
+    sums: set[bytes] = field(default_factory=set)
+    """Fields of HINCRBYFLOAT, which has no expected reply. After HPERSIST, only their values differ."""
+    may_be_empty: bool = False
+    may_lack_deadline: bool = False
+    """A follower may have deleted the key with its last field, and then created it anew."""
+
+    def questions(self, database: int, key: bytes) -> Iterator[Step]:
+        if self.fields:
+            yield database, request(b"HPEXPIRETIME", key, b"FIELDS", len(self.fields), *sorted(self.fields))
+        if self.sums:
+            yield database, request(b"HMGET", key, *sorted(self.sums))
+        if self.may_lack_deadline:
+            yield database, request(b"PEXPIRETIME", key)
+
+
+def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
+    hashes = defaultdict[bytes, WrittenHash](WrittenHash)
+    for _, _, names, command, _, deadline in writes:
+        if names and (written := hashes.get(names[0])):
+            if CARRYING.match(command):
+                hashes[names[-1]] = deepcopy(written)
+            elif CREATING.match(command):
+                written.may_lack_deadline |= written.may_be_empty
+            elif deadline:
+                written.may_lack_deadline = False
+        if (found := CONCERNED.match(command)) and found[3]:
+            hashes[names[0]].may_be_empty = True
+        elif found and found.lastindex:
+            written, words = hashes[names[0]], words_in(command)
+            written.fields.update(words[2:3] if found[1] else _fields_in(words))
+            if words[0].lower() == b"hincrbyfloat":
+                written.sums.add(words[2])
+    return hashes
 
 
 def _fields_in(words: Sequence[bytes]) -> Sequence[bytes]:

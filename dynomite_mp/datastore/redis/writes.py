@@ -219,7 +219,8 @@ def _as_it_is(database: int, row: Command, words: Words, command: bytes) -> list
     if row.name in ("sort", "georadius", "georadiusbymember") and len(keys) < 2:  # without STORE
         return []
     kind = OVERWRITE if row.conflict == "overwrite" else MODIFY
-    return [(kind, database, keys, command, b"", 0)]
+    expected = b":1\r\n" if row.name == "copy" else b""  # all fields of its source may have expired at a follower
+    return [(kind, database, keys, command, expected, 0)]
 
 
 def _write(database: int, words: Words, command: bytes, asked: Command, reply: bytes) -> Write:

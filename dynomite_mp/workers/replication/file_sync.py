@@ -12,6 +12,7 @@ The file MARK holds the page cache's identity while the node runs, so the next s
 import asyncio
 import logging
 import os
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,7 @@ from typing import Final
 from dynomite_mp import page_cache
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.config.values import DatastorePersistence
+from dynomite_mp.datastore import append_only
 from dynomite_mp.ipc.bulletin import UNSYNCED
 from dynomite_mp.workers.base import WorkerContext
 
@@ -46,9 +48,10 @@ class FileSync:
         self._pause_s = pause_s
         self._directory = data_dir / folder
         self._files = files
-        self._trouble = self.alert = ""
+        self._trouble = self._ends_trouble = self.alert = ""
         self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
         self._mark = data_dir / MARK
+        self._noting = threading.Lock()  # `end` may run beside the last `sync`
 
     def begin(self) -> bool:
         """Write the mark. Return whether the machine or the disk has failed since the node last ran."""
@@ -61,6 +64,7 @@ class FileSync:
 
     def end(self) -> None:
         """Remove the mark at a clean shutdown, when the datastore syncs its file itself."""
+        self._note_ends()
         self._mark.unlink(missing_ok=True)
 
     async def run(self) -> None:
@@ -75,6 +79,7 @@ class FileSync:
 
     def sync(self) -> str:
         """Sync every file that has changed. Return a description of the last error, or ""."""
+        self._note_ends()
         trouble, before, self._synced = "", self._synced, {}
         for path in (path for pattern in self._files for path in self._directory.glob(pattern)):
             try:
@@ -88,3 +93,16 @@ class FileSync:
             except OSError as problem:
                 trouble = f"{path}: {problem.strerror}"
         return trouble
+
+    def _note_ends(self) -> None:
+        """A failure raises no alert, because the next call tries again."""
+        before, self._ends_trouble = self._ends_trouble, ""
+        try:
+            with self._noting:
+                append_only.note_ends(self._directory)
+        except FileNotFoundError:  # the datastore has just rewritten its append-only file
+            pass
+        except (OSError, append_only.Damaged) as problem:
+            self._ends_trouble = str(problem)
+            if self._ends_trouble != before:
+                log.error("the sizes of the append-only files cannot be stored: %s", problem)

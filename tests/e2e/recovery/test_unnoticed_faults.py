@@ -126,21 +126,33 @@ def test_a_node_heals_files_with_unreadable_sectors_and_keeps_writes_that_a_scri
 
 
 def test_a_follower_that_was_away_while_fields_expired_ends_with_the_leaders_fields():
-    commands = {"a": ("HPERSIST", "FIELDS", 1, "f"), "b": ("HINCRBY", "f", 1), "c": ("HINCRBYFLOAT", "f", 2)}
+    def values(call):
+        return {key: (call("HMGET", key, "f", "new"), call("TTL", key) > 0) for key in (*commands, "moved", "copied")}
+
+    commands = {
+        "a": ["HPERSIST a FIELDS 1 f"],
+        "b": ["HINCRBY b f 1"],
+        "c": ["HINCRBYFLOAT c f 2"],
+        "d": ["MULTI", "HPERSIST d FIELDS 1 f", "RENAME d moved", "EXEC"],
+        "e": ["MULTI", "HPERSIST e FIELDS 1 f", "HINCRBYFLOAT e f 2", "EXEC"],
+        "g": ["EXPIRE g 9000", "MULTI", "HDEL g other", "HSET g new 1", "EXEC"],
+        "h": ["HSET copied new 1", "HDEL h other", "COPY h copied REPLACE"],
+    }
     with log_stage(datastore_engine="lmdb", datastore_persistence=None, **PATIENT) as stage:
         leader, _, victim = leader_first(stage.cluster)
         deadline_s = int(time.time()) + 8
         for key in commands:
-            leader.call("HSET", key, "other", 1, "f", 0)
+            leader.call("HSET", key, "other", 1, "f", 5)
             assert leader.call("HEXPIREAT", key, deadline_s, "FIELDS", 1, "f") == [1]
         victim.stop()
-        for key, (name, *words) in commands.items():
-            leader.call(name, key, *words)
+        with Resp(leader.host) as client:
+            for command in (one for own in commands.values() for one in own):
+                assert not is_error(client.call(*command.split()))
         wait_for(lambda: time.time() > deadline_s, 30, "the deadline")
-        expected = [leader.call("HGET", key, "f") for key in commands]
+        expected = values(leader.call)
         victim.start()
         stage.cluster.wait_leading()
-        assert [stored(victim, "HGET", key, "f") for key in commands] == expected
+        assert values(lambda *words: stored(victim, *words)) == expected
 
 
 def test_a_memcached_whose_nodes_clock_was_wrong_gets_the_right_deadlines():

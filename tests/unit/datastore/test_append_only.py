@@ -2,10 +2,12 @@
 
 import pytest
 
+from dynomite_mp import page_cache
 from dynomite_mp.datastore import append_only
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
+from dynomite_mp.workers.replication.file_sync import FileSync
 
 BASE, FIRST, SECOND = "appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof", "appendonly.aof.2.incr.aof"
 MANIFEST = f"file {BASE} seq 1 type b\nfile {FIRST} seq 1 type i startoffset 0\n"
@@ -73,6 +75,39 @@ def test_an_earlier_file_is_cut_together_with_the_later_one_if_replicas_have_the
     append_only.check(folder.parent, has_replicas=True)
     assert [(folder / name).read_bytes() for name in (BASE, FIRST, SECOND)] == [SNAPSHOT, WHOLE, b""]
     assert [path.read_bytes() for path in kept(folder)] == [WHOLE, tail]
+
+
+@pytest.mark.parametrize(
+    ("events", "is_cut"),
+    [("", False), ("sync reboot", False), ("lose reboot", True), ("sync lose", True), ("reboot each", False)],
+)
+def test_a_later_file_is_loaded_only_if_the_earlier_one_is_complete(folder, tmp_path, monkeypatch, events, is_cut):
+    (boot := tmp_path / "boot_id").write_text("first")
+    monkeypatch.setattr(page_cache, "BOOT_ID", boot)
+    (sync := FileSync(tmp_path, ()).sync)()
+    (folder / append_only.MANIFEST).write_text(f"{MANIFEST}file {SECOND} seq 2 type i\n")
+    (folder / SECOND).write_bytes(WHOLE)
+    if "sync" in events:
+        sync()
+    if "lose" in events:
+        (folder / FIRST).write_bytes(WHOLE)
+    if "reboot" in events:
+        boot.write_text("second")
+    sync()  # the replication process may run before the check
+    append_only.check(folder.parent, has_replicas=True, syncs_each="each" in events)
+    assert (folder / SECOND).read_bytes() == (b"" if is_cut else WHOLE)
+    (folder / SECOND).write_bytes(TRANSACTION)
+    append_only.check(folder.parent, has_replicas=True)
+    assert (folder / SECOND).read_bytes() == TRANSACTION
+
+
+def test_a_base_file_of_commands_that_has_lost_its_end_is_moved_away(folder):
+    (base := (folder / BASE).rename((folder / BASE).with_suffix(".aof"))).write_bytes(WHOLE + TRANSACTION)
+    (folder / append_only.MANIFEST).write_text(MANIFEST.replace(BASE, base.name))
+    append_only.note_ends(folder.parent)
+    base.write_bytes(WHOLE)
+    append_only.check(folder.parent, has_replicas=True)
+    assert kept(folder) and not folder.exists()
 
 
 def with_manifest(text):
