@@ -14,6 +14,7 @@ from typing import Any, Self
 import msgpack  # type: ignore[import-untyped]
 import posix_ipc  # type: ignore[import-not-found]
 
+from dynomite_mp.enums import ProcessState, Role
 from dynomite_mp.ipc import counter_table, layout
 from dynomite_mp.ipc.counters import read_bulletin
 from dynomite_mp.ipc.mapping import Mapping
@@ -179,13 +180,21 @@ class Slab:
         start = process_word + layout.PROCESS_HEADER_WORDS
         return self._words[start : start + len(self._cell_names)].tolist()
 
+    def _head(self, word: int) -> dict[str, int]:
+        return dict(zip(layout.PROCESS_SUPERVISOR_WORDS, self._words[word : word + 7].tolist(), strict=True))
+
     def process(self, process: int) -> ProcessValues:
         """Header and counters of the process at that place."""
         word = self._process_word(process)
-        head = dict(zip(layout.PROCESS_SUPERVISOR_WORDS, self._words[word : word + 7].tolist(), strict=True))
+        head = self._head(word)
         counters = dict(zip(self._cell_names, self._cells(word), strict=True))
         heartbeat_ns = self._words[word + layout.PROCESS_HEARTBEAT_WORD]
         return ProcessValues(**head, heartbeat_ns=heartbeat_ns, counters=counters)
+
+    def io_workers(self, *states: ProcessState) -> set[int]:
+        """Return the indexes of the io workers that are in one of `states`."""
+        heads = (self._head(self._process_word(process)) for process in range(self.process_count))
+        return {head["index"] for head in heads if head["role"] == Role.IO and head["state"] in states}
 
     def processes(self) -> list[ProcessValues]:
         return [self.process(i) for i in range(self.process_count)]

@@ -268,6 +268,11 @@ class PeerCalls:
         """Return whether a connection for calls or requests to this node is up."""
         return any(link.is_up for (other, kind), link in self._links.items() if other == address and kind != NEWS)
 
+    def has_failed(self, address: str, kind: int) -> bool:
+        """Return whether this connection was lost or refused, and has not come up since."""
+        link = self._links.get((address, kind))
+        return link is not None and not link.is_up and bool(link.last_error)
+
     def hurry(self, address: str, only: int | None = None) -> None:
         """Retry pending connections to the node now, for example because it has just sent something."""
         for (other, kind), link in self._links.items():

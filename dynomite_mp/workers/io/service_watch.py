@@ -110,6 +110,10 @@ class Outlook:
     cannot_elect: bool = False
     """It lacks the quorum, and too few replicas are reachable for an election to help."""
 
+    @property
+    def unreachable_places(self) -> frozenset[str]:
+        return frozenset(one.place for one in self.peers if not one.is_reachable)
+
     def peer(self, member: str) -> Peer | None:
         return next((one for one in self.peers if one.member == member), None)
 
@@ -298,6 +302,7 @@ class ServiceWatch:
         has_changed = _essence(before) != _essence(outlook)
         places = {one.member: one.place for one in outlook.peers}
         self._broadcasts.set_routes({one.place: places[one.via] for one in outlook.peers if one.via in places})
+        self._broadcasts.set_unreachable(outlook.unreachable_places)
         if has_changed:
             self.on_masters(bool(outlook.masters))
             self.on_change()
@@ -419,5 +424,6 @@ def _own_shards(own: Sequence[ShardView]) -> list[OwnShard]:
 
 def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
-    nodes = outlook.masters, contacts, {one.member: one.via for one in outlook.peers if one.via}
+    routes = {one.member: one.via for one in outlook.peers if one.via}
+    nodes = outlook.masters, contacts, routes, outlook.unreachable_places
     return outlook.obstacle, outlook.lacks_quorum, outlook.cannot_elect, outlook.is_behind, nodes

@@ -181,9 +181,11 @@ class IoWorker(Worker):
             config.peer_timeout_ms(same_datacenter=False, write=True), config.data_store,
         )  # fmt: skip
         self._calls = PeerCalls(self._loop, self.slab, ways)
+        self._node_slab = Slab.open(context.slab_name)
         self._relay = Relay(
             self._calls, [index for index in range(config.io_workers) if index != context.index],
             lambda index, *news: self.proxies.io(index).news(*news), context.boot << CALL_ID_BITS,
+            lambda: self._node_slab.io_workers(ProcessState.STOPPED, ProcessState.BACKOFF, ProcessState.FAILED),
         )  # fmt: skip
         return self._relay
 
@@ -304,10 +306,7 @@ class IoWorker(Worker):
         """With replicas, the first io worker serves the keys of all others. So it ends after those that drain too."""
         if self.context.index or self.config.io_workers == 1 or self.is_orphan:
             return
-        slab = Slab.open(self.context.slab_name)
-        while self._loop.time() < end and any(
-            one.role == Role.IO and one.index and one.state == ProcessState.DRAINING for one in slab.processes()
-        ):
+        while self._loop.time() < end and self._node_slab.io_workers(ProcessState.DRAINING) - {0}:
             await asyncio.sleep(POLL_S)
 
     def tick(self) -> None:

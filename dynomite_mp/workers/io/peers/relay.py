@@ -10,6 +10,7 @@ Invariants: the broadcasts of one io worker reach every other worker in order an
 answered within ANSWER_S, the relay stops waiting for it until it answers again. A node that may have missed
 broadcasts gets the broadcast MISSED with their subjects, before any later one and as soon as it can be reached.
 When a route changes, the unanswered broadcasts are sent again. The receiver drops repeats by their numbers.
+The wait also ends once a node is down or a worker has ended, so that a planned stop causes no timeouts at clients.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ from dynomite_mp.workers.calls.peer_calls import NEWS, REQUESTS, CallError, Peer
 log = logging.getLogger("dynomite_mp.io")
 
 ANSWER_S: Final = 1.0
+LOOK_AGAIN_S: Final = 0.05
 REMOTE_NODES: Final = "-"  # the nodes of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
 RETRY_S: Final = 0.2
@@ -67,14 +69,21 @@ class Relay:
     """`workers` are the other io workers of this node, and `to_worker(index, number, news)` sends one a broadcast."""
 
     def __init__(
-        self, calls: PeerCalls, workers: Sequence[int], to_worker: Callable[[int, int, bytes], object], first_id: int
+        self,
+        calls: PeerCalls,
+        workers: Sequence[int],
+        to_worker: Callable[[int, int, bytes], object],
+        first_id: int,
+        ended_workers: Callable[[], Collection[int]] = tuple,
     ) -> None:
         self._calls = calls
         self.workers = workers
         self._to_worker = to_worker
+        self._ended_workers = ended_workers
         self._ways: dict[str, list[Way]] = {}  # by the name of the audience
         self._numbers = itertools.count(first_id)  # so that an answer to an earlier process matches nothing
         self._asked: dict[int, asyncio.Future[bytes]] = {}
+        self._unreachable: frozenset[str] = frozenset()
 
     def swap(self, topology: Topology) -> None:
         self._calls.swap(topology)
@@ -98,6 +107,13 @@ class Relay:
                 if way.attempt is not None and not way.attempt.expired():
                     way.attempt.reschedule(0)
 
+    def set_unreachable(self, places: frozenset[str]) -> None:
+        """Reconnect at once to a node that is back, because callers may wait for it."""
+        for place in self._unreachable - places:
+            for way in self._ways.get(place, ()):
+                self._calls.hurry(*way.connection)
+        self._unreachable = places
+
     def forward(self, place: str, news: bytes, answered: Callable[[bytes], object]) -> None:
         """Send on another node's broadcast. `answered` gets empty bytes if it may be lost."""
         if ways := self._ways.get(place):
@@ -119,12 +135,25 @@ class Relay:
             for way in self._ways.get(REMOTE_NODES, ()):
                 self._queue(way, news, subjects)
         far = {self._queue(way, news, subjects): way for way in self._ways.get(whom, ())}
-        if awaited := [*near.values(), *(answer for answer, way in far.items() if not way.is_late)]:
-            for late in (await asyncio.wait(awaited, timeout=ANSWER_S))[1] & far.keys():
-                far[late].is_late = True
+        await self._wait(dict(zip(near.values(), self.workers, strict=False)), far)
         for number in near:
             self._asked.pop(number, None)
         return b"".join(answer.result() for answer in (*near.values(), *far) if answer.done())
+
+    async def _wait(self, near: Mapping[asyncio.Future[bytes], int], far: Mapping[asyncio.Future[bytes], Way]) -> None:
+        clock = asyncio.get_running_loop().time
+        awaited, until_s = {*near, *(answer for answer, way in far.items() if not way.is_late)}, clock() + ANSWER_S
+        while awaited and (awaited := (await asyncio.wait(awaited, timeout=LOOK_AGAIN_S))[1]):
+            is_over = clock() >= until_s
+            for answer in awaited & far.keys():
+                if is_over or self._is_down(far[answer]):
+                    far[answer].is_late = True
+                    awaited.remove(answer)
+            awaited -= {one for one in awaited & near.keys() if is_over or near[one] in self._ended_workers()}
+
+    def _is_down(self, way: Way) -> bool:
+        """Either sign alone is not enough: a busy node may be silent, and a running one may lose a connection."""
+        return way.place in self._unreachable and self._calls.has_failed(*way.connection)
 
     def heard(self, number: int, answer: bytes) -> None:
         if number in self._asked:

@@ -64,3 +64,49 @@ def test_a_node_drops_a_batch_that_is_repeated_or_overtaken():
         assert path.questions.answer.call_count == 6
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("unreachable", "has_failed"), [({"B"}, False), (set(), True)])
+def test_a_broadcast_waits_for_a_node_only_until_it_is_down_and_still_reaches_it(monkeypatch, unreachable, has_failed):
+    monkeypatch.setattr(relay, "ANSWER_S", 3600)
+
+    async def run():
+        asked, back, heard = asyncio.Event(), asyncio.Event(), []
+
+        async def ask_many(_address, frames, **_options):
+            asked.set()
+            await back.wait()
+            heard.extend(frames)
+            return [(questions.answer_of(b"answer"), None)] * len(frames)
+
+        calls = Mock(ask_many=ask_many, has_failed=Mock(return_value=has_failed))
+        sender = relay.Relay(calls, [], None, 1)
+        sender._ways = {"B": [relay.Way("b", "B")]}
+        sender.set_unreachable(frozenset(unreachable))
+        told = asyncio.create_task(sender.tell("B", b"first"))
+        await asked.wait()
+        assert not (await asyncio.wait([told], timeout=3 * relay.LOOK_AGAIN_S))[0]
+
+        calls.has_failed.return_value = True
+        sender.set_unreachable(frozenset({"B"}))
+        assert await told == b""
+
+        sender.set_unreachable(frozenset())
+        calls.hurry.assert_called_once_with("b", relay.NEWS)
+        back.set()
+        await sender._ways["B"][0].sender
+        assert await sender.tell("B", b"second") == b"answer"
+        assert heard == [questions.hear(b"first"), questions.hear(b"second")]
+
+    asyncio.run(asyncio.wait_for(run(), 60))
+
+
+def test_a_broadcast_does_not_wait_for_an_io_worker_that_has_ended(monkeypatch):
+    monkeypatch.setattr(relay, "ANSWER_S", 3600)
+
+    def to_worker(index, number, _news):
+        if index == 1:
+            asyncio.get_running_loop().call_later(3 * relay.LOOK_AGAIN_S, sender.heard, number, b"answer")
+
+    sender = relay.Relay(Mock(), [1, 2], to_worker, 1, lambda: {2})
+    assert asyncio.run(asyncio.wait_for(sender.tell(questions.OWN_NODE, b"news"), 60)) == b"answer"
