@@ -193,6 +193,8 @@ class Status(NamedTuple):
     """Of a leader: it began with keys but no position, so it cannot tell which requests those keys already reflect."""
     is_reading: bool = False
     """It reads values for another replica, and their size explains the time that this has taken."""
+    may_have_evicted: bool | None = None
+    """Its datastore evicts, or may still lack keys that were evicted. None: unknown, as of a node of 0.3.0."""
 
     @property
     def role(self) -> Role:

@@ -18,7 +18,7 @@ from enum import IntEnum
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, Status, known
+from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Role, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
 FENCE_EPOCHS: Final = 1024
@@ -141,4 +141,5 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     to reload."""
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.is_founder)
-    return holds, status.unmerged, -status.handicap, is_clean, status.position, -shard.members.index(member)
+    fitness = status.handicap < Handicap.EXPIRED_EARLY, not status.may_have_evicted, -status.handicap
+    return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)

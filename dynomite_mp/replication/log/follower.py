@@ -51,6 +51,8 @@ class Follower:
         self.is_matched = False  # its log is a prefix of the leader's
         self.needs_sync = False  # and waits to be admitted
         self.is_admitted = False
+        self.leader_has_evicted = False
+        self.may_reload = False  # evicted keys: no other replica can have more of them than the leader
         self.trouble = ""
         self._log_info: LogInfo | None = None
         self._question = env.host.nonce()  # 0 once it has been answered
@@ -157,7 +159,11 @@ class Follower:
         if is_due and not (copy.expires_early or self._env.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
             copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])
-        if copy.lacks_evicted_keys and copier.goal is Goal.NONE:
+        if copier.goal is Goal.SYNC and self.leader_has_evicted and not copy.ballot.may_have_evicted:
+            copy.promise(may_have_evicted=True)
+        if copier.goal is Goal.EVICTED and not self.may_reload:
+            copier.stop()
+        if copy.lacks_evicted_keys and copier.goal is Goal.NONE and self.may_reload:
             copier.start(Goal.EVICTED, [Pass()])
         if copier.is_done:
             return self._finish()

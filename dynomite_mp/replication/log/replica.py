@@ -118,6 +118,7 @@ class Replica:
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
+            may_have_evicted=ballot.may_have_evicted or self._evicts,
         )  # fmt: skip
         if self._awaits_former_datastore:
             return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
@@ -156,6 +157,17 @@ class Replica:
         is_fit = self.copy.datastore.has_room and not self.copy.lacks_evicted_keys
         return Handicap.NONE if is_fit else Handicap.LITTLE_ROOM
 
+    @property
+    def _evicts(self) -> bool:
+        return self.copy.datastore.evicts and self.copy.datastore.can_keep_all_keys
+
+    @property
+    def has_no_whole_copy(self) -> bool:
+        """Whether every replica is known to evict, or to have evicted. Only then is an eviction final."""
+        statuses = self.statuses()
+        is_known = not awaited(self.shard, statuses, self.copy.ballot.decision)
+        return is_known and all(one.may_have_evicted is not False for one in statuses.values())
+
     def diagnosis(self) -> Diagnosis | None:
         return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
 
@@ -173,6 +185,8 @@ class Replica:
             return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
         if not self._is_connected:
             return "the datastore is not connected"
+        if self.copy.lacks_evicted_keys and isinstance(self.role, Follower) and not self.role.may_reload:
+            return "it may lack evicted keys, and waits for a replica that has them; start all nodes"
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
             return own
         if self.copy.expires_early:
@@ -330,7 +344,7 @@ class Replica:
         if len(self.shard.members) > 1 and self.copy.contents is not Contents.UNKNOWN:  # else no peer has its keys
             yield from self.copy.read_datastore_clock(self._env.limits.skew_ms)
             self._env.has_update |= bool(self.copy.expired_ms)
-            if self.copy.datastore.evicts and self.copy.datastore.can_keep_all_keys:
+            if self._evicts:
                 self.copy.promise(may_have_evicted=True)
 
     def reload(self, keys: Sequence[bytes]) -> None:
@@ -565,7 +579,8 @@ class Replica:
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
             self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
             others = filter(self._env.peers.is_current, self.role.in_sync[1:])
-            self.copy.datastore.yield_when_full(any(_is_fit(statuses[one], Handicap.NONE) for one in others))
+            successors = (statuses[one] for one in others if self._evicts or not statuses[one].may_have_evicted)
+            self.copy.datastore.yield_when_full(any(_is_fit(one, Handicap.NONE) for one in successors))
 
     @property
     def _is_stalled(self) -> bool:
@@ -665,6 +680,8 @@ class Replica:
             self._set_role(Follower(self._env, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
+            self.role.leader_has_evicted = bool(status.may_have_evicted)
+            self.role.may_reload = not status.may_have_evicted or self.has_no_whole_copy
         is_trusted = not (self._clock_error_us or self.copy.may_lack_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[1]
@@ -684,9 +701,7 @@ class Replica:
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
         if self._can_lead:
-            others = statuses.items() if self.copy.may_lack_keys and role.is_elected else ()
-            most = Handicap.LITTLE_ROOM if self.copy.expired_ms else Handicap.NONE
-            fitter = [one for one, status in others if one != me and _is_fit(status, most)]
+            fitter = self._fitter(statuses) if role.is_elected else []
             is_sure = bool(self.copy.expired_ms) and not (fitter or self._undecided(statuses))
             role.is_leaving, role.awaits_successor = False, not is_sure
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
@@ -697,6 +712,18 @@ class Replica:
         if not role.is_leaving:  # it hands over when its followers have all that it has executed
             role.is_leaving, self._leave_ms = True, now_ms + self._env.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
+
+    def _fitter(self, statuses: dict[str, Status]) -> list[str]:
+        """Return the replicas that could lead, and may have keys that this one has expired early or evicted."""
+        me = self._env.me
+        if not (self.copy.expired_ms or statuses[me].may_have_evicted):
+            return []
+        fit = [one for one, status in statuses.items() if one != me and _is_fit(status, Handicap.LITTLE_ROOM)]
+        if self.copy.expired_ms:
+            return fit
+        if self.copy.lacks_evicted_keys and self.has_no_whole_copy:  # only a follower can reload its keys
+            return [one for one in fit if not statuses[one].handicap]
+        return [one for one in fit if statuses[one].may_have_evicted is False]
 
     def _undecided(self, statuses: dict[str, Status]) -> list[str]:
         """Return the other replicas that cannot lead now, and may have keys that have expired early here."""

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import shutil
 import signal
 import time
@@ -18,6 +17,7 @@ from tests.kit.load.disk_store import Engines
 from tests.kit.nodes import wait_for
 from tests.kit.replica_values import whole
 
+EVICTING = {"datastore_maxmemory_bytes": 1 << 30, "datastore_eviction_policy": "allkeys-lru"}
 LIBRARY = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
 VALUES = (
     ("SET", "string", "hello", "EX", 1000),
@@ -155,7 +155,7 @@ def test_a_full_sync_as_a_restricted_user_falls_back_or_reports_the_key(denied):
 
 @pytest.mark.slow
 def test_keys_that_are_read_in_one_rack_are_not_evicted_in_the_others():
-    with log_stage(**PATIENT) as stage:
+    with log_stage(**EVICTING, **PATIENT) as stage:
         cluster = stage.cluster
         leader, reader, writer = leader_first(cluster)
         for node in cluster.nodes:  # with equal limits, the leader's evictions may leave none for a follower
@@ -172,7 +172,7 @@ def test_keys_that_are_read_in_one_rack_are_not_evicted_in_the_others():
         assert [stored(node, "EXISTS", *hot) for node in cluster.nodes] == [16] * 3
 
 
-def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_goes_on():
+def test_a_full_datastore_goes_on():
     with log_stage(**PATIENT) as stage:
         cluster = stage.cluster
         leader, follower, other = leader_first(cluster)
@@ -189,11 +189,16 @@ def test_no_rack_builds_on_a_key_that_it_alone_has_evicted_and_a_full_datastore_
             cluster.wait_equal()
         assert other.call("RPUSH", "list", "d") == 3
 
-        for node in cluster.nodes:
-            limit_memory(node, 1 << 30, "allkeys-lru")
-        epoch = max(map(int, re.findall(r"leader of epoch (\d+)", "".join(node.log() for node in cluster.nodes))))
-        wait_for(lambda: f"leader of epoch {epoch}" in cluster.leader_of(b"k").log(), 30, "the status to be current")
+        cluster.wait_equal()
+        assert total(cluster, "log_full_syncs") == 0
+
+
+def test_no_rack_builds_on_a_key_that_it_alone_has_evicted():
+    with log_stage(**EVICTING, **PATIENT) as stage:
+        cluster = stage.cluster
         leader, follower, other = leader_first(cluster)
+        write(other, [("RPUSH", "list", "b", "c", "d"), ("HSET", "hash", "a", 1)])
+        cluster.wait_equal()
         wait_policy_read(follower)
         stored(follower, "DEL", "list")
         stored(leader, "DEL", "hash")

@@ -186,12 +186,12 @@ def test_a_split_write_is_refused_only_if_no_part_was_executed():
 
 def test_hot_keys_stay_and_evicted_keys_go_everywhere():
     hot, value = [b"hot%d" % number for number in range(20)], b"x" * 2000
-    with log_stage(external_stores=True, **PATIENT) as stage:
+    with log_stage(datastore_maxmemory_bytes=1 << 30, datastore_eviction_policy="allkeys-lru", **PATIENT) as stage:
         leader, follower, _ = leader_first(stage.cluster)
         used, new = info_of(leader, b"used_memory"), itertools.count()
         for node in stage.cluster.nodes:  # only the leader runs out of memory
             limit = used + (3 << 20 if node is leader else 1 << 30)
-            stored(node, "CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+            stored(node, "CONFIG", "SET", "maxmemory", limit)
             stored(node, "CONFIG", "SET", "maxmemory-samples", 64)
         for node in stage.cluster.nodes:
             wait_for(lambda node=node: b"e" in stored(node, "CONFIG", "GET", "notify-keyspace-events")[1], 30)

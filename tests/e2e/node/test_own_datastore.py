@@ -239,8 +239,8 @@ def test_a_node_with_more_databases_does_not_reach_those_of_another_application(
     narrow, _, wide = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, databases=1, replication=replication)
     with kit.server() as store, kit.server() as second:
         made[0].conf["servers"], made[1].conf["servers"] = servers_of(store), servers_of(second)
-        ask(store, "SET", "other", 1, database=3)
         Cluster(made).start()
+        ask(store, "SET", "other", 1, database=3)
         del wide.conf["databases"]
         wide.restart().logged("keys: databases is 1 there, and 16 here", 30)
         with wide.connect() as link:

@@ -3,6 +3,8 @@
     datastore --keyspace event `evicted`--> its node, if it leads the key --DYNO:UNIT evicted--> the log
 
 The leader probes each key again when it makes the entry. So a key that a client has written meanwhile stays.
+
+Invariant: no eviction is logged while a replica may keep all keys, because that replica would delete the last copy.
 """
 
 import asyncio
@@ -67,6 +69,8 @@ class Evictions:
 
     async def _log(self, names: Sequence[bytes]) -> None:
         """Further events wait in the datastore meanwhile."""
+        if not self._path.may_log_evictions:
+            return
         conversations, asked = self._context.conversations, []
         led = sorted((conversations.group_of(name), name) for name in names if conversations.leads(name))
         for _, group in itertools.groupby(led, lambda one: one[0]):

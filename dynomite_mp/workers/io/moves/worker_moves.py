@@ -26,6 +26,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.peer_link import ANSWER_S, MEMBER_BACKOFF_MS, PeerLink
+from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import ACCESS
 
 log = logging.getLogger("dynomite_mp.io")
@@ -183,7 +184,14 @@ class WorkerMoves:
             self._path.answers.set_gate(MISPLACES if is_outvoted else OPEN if self._views.is_member else NO_MEMBER)
             self._context.port.slab.set_gauge("outside_cluster", is_outvoted)
 
+    def _refresh_profile(self) -> None:
+        """Another application may have begun to use the excluded databases since this node connected."""
+        is_unused = self._context.config.leaves_databases and not SECURITY.databases.leaves_others
+        if is_unused and self._placement.awaits_peer_databases:
+            self.identify_datastore()
+
     def on_link(self, link: PeerLink) -> None:
+        self._refresh_profile()
         if self._keeper is not None:
             self._keeper.service.on_link(link)
 
@@ -202,6 +210,7 @@ class WorkerMoves:
         """To be called once a second. Returns the alerts for `status`."""
         alerts = self._keeper.tick() if self._keeper is not None else ()
         self._suspend_log()
+        self._refresh_profile()
         return (*alerts, self._placement.objection) if self._placement.objection else alerts
 
     def close(self) -> None:

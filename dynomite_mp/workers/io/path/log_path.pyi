@@ -26,6 +26,8 @@ class LogPath:
     blocked: dict[bytes, Any]
     @property
     def evicts(self) -> bool: ...
+    @property
+    def may_log_evictions(self) -> bool: ...
     def connect(
         self,
         service: Any,

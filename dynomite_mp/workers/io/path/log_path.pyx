@@ -206,6 +206,10 @@ cdef class LogPath:
     def evicts(self):
         return self.sample_mask != ~<uint64_t>0
 
+    @property
+    def may_log_evictions(self):
+        return self.service is not None and all([one.has_no_whole_copy for one in self.service.node.replicas.values()])
+
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         cdef int taken = DOWN
         request.mode = PLAN_LOCAL

@@ -40,6 +40,12 @@ class PlacementWatch:
     def has_tried_peers(self) -> bool:
         return all(link.times_up or link.last_error or link.is_resting for link in self._links)
 
+    @property
+    def awaits_peer_databases(self) -> bool:
+        """Whether a peer may return with more databases. If one has more already, the keys there may be its own."""
+        served = (link.profile.databases.served for link in self._links if link.profile is not None)
+        return max(served, default=0) <= SECURITY.databases.served and not all(link.is_up for link in self._links)
+
     def is_in_cluster(self, address: str) -> bool:
         """This node's own address counts, because it may have replaced a machine whose connections are still open."""
         return address == self._address or any(link.node.address == address for link in self._links)

@@ -322,6 +322,48 @@ def test_keys_that_one_replica_has_evicted_stay_at_the_others(is_leader):
     assert [stored(one, "k7") for one in world.machines.values()] == [b"7"] * 3
 
 
+def test_a_replica_that_evicts_leads_only_while_no_other_one_can():
+    world = started()
+    *evicting, whole = leader_first(world)
+    for machine in evicting:
+        machine.store.evicts = True
+    world.run(4)
+    assert leader_first(world)[0] is whole
+    whole.kill()
+    world.run(3)
+    assert ask(evicting[0], "INCR", "n", **QUORUM) == 1
+    assert not any(replica_of(one).has_no_whole_copy for one in evicting)
+    whole.store.evicts = True
+    whole.start()
+    settle(world)
+    assert world.run(3, lambda: all(replica_of(one).has_no_whole_copy for one in evicting))
+
+
+@pytest.mark.parametrize("case", ["reload", "full sync", "all have evicted"])
+def test_a_copy_from_a_replica_that_has_evicted_keys_is_not_whole(case):
+    world = started(limits=SHORT_LOG)
+    absent, *others = leader_first(world)
+    write(absent, 30)
+    evicting = {"reload": others, "full sync": others[:1], "all have evicted": [absent, *others]}[case]
+    for machine in evicting:
+        machine.store.evicts = True
+    world.run(3)
+    absent.kill()
+    for machine in evicting:
+        machine.store.evict(b"k7")
+        machine.store.evicts = False
+    if case == "full sync":
+        others[1].kill()
+        others[1].store.keys = Keys()
+        others[1].start()
+    world.run(6)
+    assert ask(others[0], "INCR", "n", **QUORUM) == 1 and ask(others[1], "GET", "k8") == b"8"
+    absent.start()
+    assert world.run(20, lambda: not any(replica_of(one).copy.ballot.may_have_evicted for one in [absent, *others]))
+    settle(world)
+    assert {stored(one, "k7") for one in world.machines.values()} == {None if absent in evicting else b"7"}
+
+
 @pytest.mark.parametrize("read_s", [4, 14])
 def test_a_reload_ends_although_reading_the_value_takes_longer_than_a_leader_may_be_busy(read_s):
     world, reads = started(), []
