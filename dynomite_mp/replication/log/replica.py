@@ -164,8 +164,10 @@ class Replica:
     @property
     def has_no_whole_copy(self) -> bool:
         """Whether every replica is known to evict, or to have evicted. Only then is an eviction final."""
-        statuses = self.statuses()
-        is_known = not awaited(self.shard, statuses, self.copy.ballot.decision)
+        statuses, peers = self.statuses(), self._env.peers.all
+        absent = awaited(self.shard, statuses, self.copy.ballot.decision)  # evicted keys do not return meanwhile
+        last = (statuses.get(one) or peers[one].statuses.get(self.shard.name) for one in absent)
+        is_known = all(one is not None and one.may_have_evicted for one in last)
         return is_known and all(one.may_have_evicted is not False for one in statuses.values())
 
     def diagnosis(self) -> Diagnosis | None:

@@ -337,6 +337,9 @@ def test_a_replica_that_evicts_leads_only_while_no_other_one_can():
     whole.start()
     settle(world)
     assert world.run(3, lambda: all(replica_of(one).has_no_whole_copy for one in evicting))
+    whole.kill()
+    world.run(2)
+    assert all(replica_of(one).has_no_whole_copy for one in evicting)
 
 
 @pytest.mark.parametrize("case", ["reload", "full sync", "all have evicted"])
