@@ -66,6 +66,15 @@ def read(path: Path) -> dict[str, Any]:
             raise problem from None
 
 
+def is_of_earlier_release(path: Path) -> bool:
+    """Whether a release without checksums was the last to write the file. Ask before `heal`, which adds one."""
+    try:
+        fields = json.loads(content_of(path))
+    except (ValueError, FileNotFoundError):
+        return False
+    return isinstance(fields, dict) and CHECKSUM not in fields
+
+
 def write(path: Path, fields: Mapping[str, Any]) -> None:
     """Replace the copy and the file, one after the other and durably. Raise OSError."""
     content = json.dumps({**fields, CHECKSUM: _checksum(fields)}).encode()

@@ -13,6 +13,7 @@ the next EXEC that is appended executes half a transaction at the following star
 A rewrite begins a new file before the earlier one is synced, so a power failure can tear that one too. If it
 loses whole transactions, it looks intact. So ENDS has the size of each file that the server has closed. After a power
 failure, a closed file without a size counts as torn. The later files then have only writes that were not yet synced.
+Earlier releases do not update ENDS, so a node deletes it if one of them has run last.
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -83,9 +84,15 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> N
             _cut(later, 0, directory.parent, f"follows the damage in {newest.name}")
     if end < newest.stat().st_size:
         _cut(newest, end, directory.parent, "is damaged" if is_damaged else "")
-    if files or is_current is False:  # `note_ends` begins anew
-        (directory / FOLDER / ENDS).unlink(missing_ok=True)
-        sync_directory(directory / FOLDER)
+    if files or is_current is False:
+        forget_ends(directory)
+
+
+def forget_ends(directory: Path) -> None:
+    """Let `note_ends` begin anew. Raise OSError."""
+    if (path := directory / FOLDER / ENDS).exists():
+        path.unlink()
+        sync_directory(path.parent)
 
 
 def note_ends(directory: Path) -> None:

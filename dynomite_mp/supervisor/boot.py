@@ -21,7 +21,7 @@ from dynomite_mp.config import reading as configuration
 from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title
 from dynomite_mp.config.reading import Config
-from dynomite_mp.datastore import managed
+from dynomite_mp.datastore import append_only, managed
 from dynomite_mp.datastore.managed import ManagedStore
 from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
@@ -175,6 +175,8 @@ def sweep_slabs() -> None:
 
 
 def _heal_files(data_dir: Path) -> None:
+    if checked_files.is_of_earlier_release(data_dir / identity.FILE):  # every release writes it at each start
+        append_only.forget_ends(managed.directory_of(data_dir))
     own = [data_dir / name for name in (identity.FILE, MAP_FILE, LIBRARIES_FILE)]
     for path in (*own, managed.directory_of(data_dir) / managed.RECORD_FILE):
         checked_files.heal(path, data_dir)

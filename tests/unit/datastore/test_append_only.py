@@ -5,8 +5,10 @@ import pytest
 from dynomite_mp import page_cache
 from dynomite_mp.datastore import append_only
 from dynomite_mp.errors import StoreError
+from dynomite_mp.node import identity
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
+from dynomite_mp.supervisor.boot import _heal_files
 from dynomite_mp.workers.replication.file_sync import FileSync
 
 BASE, FIRST, SECOND = "appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof", "appendonly.aof.2.incr.aof"
@@ -79,8 +81,9 @@ def test_an_earlier_file_is_cut_together_with_the_later_one_if_replicas_have_the
 
 @pytest.mark.parametrize(
     ("events", "is_cut"),
-    [("", False), ("sync reboot", False), ("lose reboot", True), ("sync lose", True), ("reboot each", False)],
-)
+    [("", False), ("sync reboot", False), ("lose reboot", True), ("sync lose", True), ("reboot each", False),
+     ("rollback reboot", False)],
+)  # fmt: skip
 def test_a_later_file_is_loaded_only_if_the_earlier_one_is_complete(folder, tmp_path, monkeypatch, events, is_cut):
     (boot := tmp_path / "boot_id").write_text("first")
     monkeypatch.setattr(page_cache, "BOOT_ID", boot)
@@ -93,6 +96,10 @@ def test_a_later_file_is_loaded_only_if_the_earlier_one_is_complete(folder, tmp_
         (folder / FIRST).write_bytes(WHOLE)
     if "reboot" in events:
         boot.write_text("second")
+    identity.NodeIdentity.next(tmp_path)
+    if "rollback" in events:
+        (tmp_path / identity.FILE).write_text('{"node_id": 1, "boot": 2}')
+    _heal_files(tmp_path)
     sync()  # the replication process may run before the check
     append_only.check(folder.parent, has_replicas=True, syncs_each="each" in events)
     assert (folder / SECOND).read_bytes() == (b"" if is_cut else WHOLE)
