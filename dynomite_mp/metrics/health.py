@@ -24,6 +24,7 @@ REPORT_STALE_NS: Final = 3_000_000_000  # an io worker reports on the cluster on
 HANGING_S: Final = 3  # longer than a fork or a slow command should take
 HANGING: Final = "the datastore does not answer, and there is no other node"
 NO_DATASTORE: Final = "has no datastore"
+NOT_SYNCED: Final = "this node is catching up, is running a full sync, or has no direct link to another replica"
 CANNOT_SERVE: Final = "this node cannot serve clients at its consistency level, or is out of service"
 SAID_BY_GOSSIP: Final = frozenset(NodeState) - {NodeState.INIT, NodeState.NORMAL}
 
@@ -99,7 +100,7 @@ def synced(node: NodeMetrics, now_ns: int) -> Verdict:
     verdict = ready(node, now_ns)
     is_filling = not node.cluster.replicas and node_state(node) is NodeState.RESUMING  # under fan-out
     if verdict.good and (is_filling or not node.total("replicas_synced")):
-        return Verdict(False, (*verdict.reasons, "this node is catching up, or is running a full sync"))
+        return Verdict(False, (*verdict.reasons, NOT_SYNCED))
     return verdict
 
 
@@ -114,6 +115,7 @@ def settled(node: NodeMetrics, now_ns: int) -> Verdict:
     Other datacenters do not count, because no local quorum depends on them.
     """
     reasons = tuple(dict.fromkeys((*_own_unrest(node, now_ns), *_datacenter_unrest(node))))
+    reasons = reasons or synced(node, now_ns).reasons
     return Verdict(not reasons, reasons)
 
 

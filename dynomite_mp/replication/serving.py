@@ -7,6 +7,7 @@ Invariants:
 - a shard that is down for every node is no obstacle. Otherwise load balancers would drop all nodes, and with them the
   shards that work;
 - a node that reports an obstacle is neither master nor reader, because it closes Sentinel clients;
+- synced replicas have direct links to each other, so they keep their quorum when any other node is evicted;
 - nodes with the same view choose the same master for a client.
 """
 
@@ -41,6 +42,8 @@ class ShardView(NamedTuple):
     """Enough replicas are reachable for the shard to be served after an election."""
     leader: str = ""
     epoch: int = 0
+    unlinked: Collection[str] = ()
+    """The replicas that are reachable or in sync, and to which this node has no direct link."""
 
 
 class Obstacle(NamedTuple):
@@ -48,8 +51,10 @@ class Obstacle(NamedTuple):
     is_election: bool = False
 
 
-def view_with_log(shard: Shard, statuses: Mapping[str, Status], *, needs_quorum: bool) -> ShardView:
-    """`statuses` are those of the reachable replicas."""
+def view_with_log(
+    shard: Shard, statuses: Mapping[str, Status], linked: Collection[str], *, needs_quorum: bool
+) -> ShardView:
+    """`statuses` are those of the reachable replicas. `linked` are this node and those that it reaches directly."""
     leader = max(statuses, key=lambda one: (statuses[one].role, abs(statuses[one].term)), default="")
     leading = statuses[leader] if leader and statuses[leader].role else None
     lags_ms = {member: lag_ms for member, _, lag_ms in leading.lags} if leading else {}
@@ -64,7 +69,8 @@ def view_with_log(shard: Shard, statuses: Mapping[str, Status], *, needs_quorum:
     if leading is None:
         return ShardView(shard, replicas, False, can_elect)
     is_served = not needs_quorum or (leading.role is Role.LEADER and leading.has_quorum)
-    return ShardView(shard, replicas, is_served, can_elect, leader, leading.epoch)
+    unlinked = {*statuses, *in_sync}.difference(linked)
+    return ShardView(shard, replicas, is_served, can_elect, leader, leading.epoch, unlinked)
 
 
 def view_without_log(shard: Shard, working: Collection[str], *, needs_quorum: bool) -> ShardView:
@@ -103,6 +109,27 @@ def is_behind(own: Sequence[ShardView], me: str, *, was_behind: bool) -> bool:
 
     rows = ((view, row) for view in own for row in view.replicas if row.member == me)
     return any(not is_complete(row) if view.is_served else was_behind for view, row in rows)
+
+
+def is_synced(own: Sequence[ShardView], me: str, *, was_synced: bool, newcomers: Collection[str] = ()) -> bool:
+    """Return whether a disruption budget may count on this node.
+
+    A node has to catch up completely once. After that, a brief lag or an election does not count. If two synced
+    replicas reach each other only through a third node, the one with the lower name stays synced and keeps its clients.
+    `newcomers` have had no direct link to this node since their start, so they are not synced themselves.
+    """
+
+    def counts(view: ShardView) -> bool:
+        row = next((one for one in view.replicas if one.member == me), None)
+        if row is None or not row.is_usable:
+            return False
+        if not was_synced:
+            return row.is_in_sync and not view.unlinked
+        cut_off = set(view.unlinked).difference(newcomers)
+        yields = any(one.is_current and one.member < me and one.member in cut_off for one in view.replicas)
+        return (row.is_current or not view.leader) and not yields
+
+    return all(map(counts, own))
 
 
 def masters_of(views: Sequence[ShardView], me: str, refusing: Collection[str] = ()) -> list[str]:

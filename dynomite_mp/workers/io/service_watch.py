@@ -150,6 +150,7 @@ class ServiceWatch:
         self._contacts: dict[str, Contact] = {}  # by peer address, because a topology change renames the members
         self._asked_s: dict[str, float] = {}
         self._refusing_until_s: dict[str, float] = {}
+        self._linked_boots: dict[str, int] = {}  # by member, its boot when it last had a direct link
         self._me = ""
         self._shards: Sequence[Shard] = ()
         self._members: dict[str, str] = {}  # by peer address, which is empty for this node
@@ -280,7 +281,8 @@ class ServiceWatch:
         is_behind = has_log and serving.is_behind(own, me, was_behind=self.outlook.is_behind)
         outlook = Outlook(me, obstacle, masters, peers, tuple(_own_shards(own)), of_shards is not None, is_behind)
         outlook = replace(outlook, cannot_elect=of_shards is not None and not of_shards.is_election)
-        self._note_sync(me, own)
+        self._is_synced = serving.is_synced(own, me, was_synced=self._is_synced, newcomers=self._newcomers())
+        self._slab.set_gauge("replicas_synced", self._is_synced)
         self._slab.set_gauge("cannot_serve", bool(obstacle))
         before = self.outlook.obstacle
         has_turned = before in ("", STARTING) if obstacle else before not in (STARTING, OUTSIDE)
@@ -315,9 +317,9 @@ class ServiceWatch:
             working = {name for name, one in members.items() if one.is_there}
             working -= set() if self._sources.has_datastore() else {me}
             return [serving.view_without_log(one, working, needs_quorum=needs_quorum) for one in self._shards]
-        views = []
+        views, linked = [], {me, *(member for member, route in node.peers.routes.items() if route == member)}
         for shard, coordinator in zip(node.shards, node.coordinators, strict=True):
-            view = serving.view_with_log(shard, node.statuses(shard), needs_quorum=needs_quorum)
+            view = serving.view_with_log(shard, node.statuses(shard), linked, needs_quorum=needs_quorum)
             forwarding = coordinator.forwarding  # a sole replica fails over to another datacenter
             fails_over = len(shard.members) == 1 and forwarding is not None and forwarding.has_stand_in
             views.append(view._replace(is_served=True) if fails_over else view)
@@ -342,14 +344,17 @@ class ServiceWatch:
     def _patience_s(self, obstacle: Obstacle) -> float:
         return self._sources.config().peer_silence_ms / 1000 * (ELECTION_SILENCES if obstacle.is_election else 1)
 
-    def _note_sync(self, me: str, own: Sequence[ShardView]) -> None:
-        """A node has to catch up completely once. After that, a brief lag or an election does not count."""
-        rows = [(view, next((one for one in view.replicas if one.member == me), None)) for view in own]
-        if self._is_synced:
-            self._is_synced = all(row and row.is_usable and (row.is_current or not view.leader) for view, row in rows)
-        else:
-            self._is_synced = all(row and row.is_usable and row.is_in_sync for _, row in rows)
-        self._slab.set_gauge("replicas_synced", self._is_synced)
+    def _newcomers(self) -> set[str]:
+        """Note the direct links, and return the members that have had none since their start."""
+        if (node := self._sources.log_node()) is None:
+            return set()
+        boots = {member: peer.newest[0] for member, peer in node.peers.all.items()}
+        self._linked_boots = {
+            member: boot
+            for member, boot in boots.items()
+            if node.peers.routes.get(member) == member or self._linked_boots.get(member) == boot
+        }
+        return boots.keys() - self._linked_boots.keys()
 
     def _peers(
         self, members: dict[str, Member], views: Sequence[ShardView], own: Sequence[ShardView]

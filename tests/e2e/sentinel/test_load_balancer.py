@@ -74,3 +74,14 @@ def test_messages_arrive_once_and_in_order_while_two_nodes_have_no_link(stage, i
                 assert subscriber.reply()[-1] == b"%d" % number
         finally:
             stage.cuts.heal()
+
+
+def test_the_disruption_budget_protects_the_node_through_which_two_replicas_reach_each_other(stage):
+    node, other, third = stage.cluster.nodes
+    stage.cuts.cut(both_ways([node], [other]))
+    try:
+        wait_for(lambda: not all(passes(one, "synced") for one in (node, other)), 60, "a node that is not synced")
+        wait_for(lambda: all(passes(one, "ready") for one in (node, other)), 60, "both nodes to be ready")
+    finally:
+        stage.cuts.heal()
+    wait_for(lambda: all(passes(one, "synced") for one in (node, other, third)), 60, "all nodes to be synced")

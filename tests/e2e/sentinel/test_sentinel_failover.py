@@ -160,13 +160,20 @@ def test_a_sentinel_client_gets_the_replies_before_the_first_refusal(stage, bloc
         for client, commands in zip(clients, refused, strict=True):
             with pytest.raises(ConnectionError):
                 pytest.fail(f"{commands} has got the reply {client.reply()!r}")
-        with Resp(old.host, CLIENT_PORT, 60, block.take()) as plain:
-            assert "cannot be reached" in str(plain.call("SCRIPT", "LOAD", "return 3"))
-            for words in (("FUNCTION", "LOAD", LIBRARY), ("CONFIG", "SET", "notify-keyspace-events", "KA")):
-                assert "nothing was executed" in str(plain.call(*words))
-            assert plain.call("FUNCTION", "LIST") == []
-            for command in ("SCAN 0", "KEYS *", "DBSIZE", "RANDOMKEY", "HSCAN h 1073741824", "FLUSHALL"):
-                assert "dynomite-mp: " in str(plain.call(*command.split()))
+        source = block.take()
+
+        def call(*words):
+            """The node closes a connection soon after a refusal."""
+            with Resp(old.host, CLIENT_PORT, 60, source) as plain:
+                return plain.call(*words)
+
+        assert "cannot be reached" in str(call("SCRIPT", "LOAD", "return 3"))
+        for words in (("FUNCTION", "LOAD", LIBRARY), ("CONFIG", "SET", "notify-keyspace-events", "KA")):
+            assert "nothing was executed" in str(call(*words))
+        assert call("FUNCTION", "LIST") == []
+        for command in ("SCAN 0", "KEYS *", "DBSIZE", "RANDOMKEY", "HSCAN h 1073741824", "FLUSHALL"):
+            assert "dynomite-mp: " in str(call(*command.split()))
+        with Resp(old.host, CLIENT_PORT, 60, source) as plain:
             plain.call("DYNO_CONFIG:CONN_CONSISTENCY", "dc_one")
             assert len(plain.call("SCRIPT", "LOAD", "return 3")) == 40
 

@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, MemberRow, PeerRow, ReplicaRow
-from dynomite_mp.metrics.health import live, node_state, ready, settled, synced
+from dynomite_mp.metrics.health import NOT_SYNCED, live, node_state, ready, settled, synced
 from dynomite_mp.metrics.node import NodeIdentity, NodeMetrics, ProcessMetrics
 
 NOW_NS = 100_000_000_000
@@ -98,11 +98,12 @@ MEMBERS = (
     MemberRow("dc1", "r2", "b", 1, 0),
     MemberRow("dc2", "r1", "c", 1, 0),
 )
+SYNCED = replace(IO, cells={"server_up": 1, "replicas_synced": 1})
 LINKED = PeerRow("b", 1, links=1, links_up=1)
 LEADER, FOLLOWER = ReplicaRow("s", "a:1", "leader"), ReplicaRow("s", "b:1", "follower")
 
 
-def unrest(io: ProcessMetrics = IO, peer: PeerRow = LINKED, replica: ReplicaRow = FOLLOWER) -> tuple[str, ...]:
+def unrest(io: ProcessMetrics = SYNCED, peer: PeerRow = LINKED, replica: ReplicaRow = FOLLOWER) -> tuple[str, ...]:
     """Return why a node is not settled. Its other datacenter is always unreachable."""
     cluster = Bulletin(MEMBERS, (peer,), replicas=(LEADER, replica))
     verdict = settled(NodeMetrics(NodeIdentity(dc="dc1"), (SUPERVISOR, io), cluster=cluster), NOW_NS)
@@ -113,6 +114,10 @@ def unrest(io: ProcessMetrics = IO, peer: PeerRow = LINKED, replica: ReplicaRow 
 def test_settled_when_the_own_datacenter_is_current() -> None:
     assert unrest() == ()
     assert unrest(replica=replace(FOLLOWER, role="catching up", lag_ms=20)) == ()
+
+
+def test_not_settled_unless_synced() -> None:
+    assert unrest(IO) == (NOT_SYNCED,)
 
 
 def test_not_settled_before_the_first_report_on_the_cluster() -> None:

@@ -10,13 +10,13 @@ FIRST, SECOND = Shard("first", ("a", "b", "c"), ()), Shard("second", ("d", "e", 
 FOLLOWER = Status(1, 1, "", 0, (1, 9), None, (1, 9), Contents.EXACT, False, True, True, 0)
 
 
-def view(shard, reached, *, term=1, needs_quorum=True, **changed):
+def view(shard, reached, *, term=1, needs_quorum=True, linked="abcdef", **changed):
     """The first of the reached members leads, unless `term` is 0."""
     statuses = dict.fromkeys(reached, FOLLOWER) | changed
     if reached and term:
         in_sync = [member for member in reached if member not in changed]
         statuses[reached[0]] = FOLLOWER._replace(term=term, in_sync=in_sync, has_quorum=len(reached) > 1)
-    return serving.view_with_log(shard, statuses, needs_quorum=needs_quorum)
+    return serving.view_with_log(shard, statuses, linked, needs_quorum=needs_quorum)
 
 
 def test_an_isolated_leader_serves_only_dc_one():
@@ -40,6 +40,28 @@ def test_after_a_topology_change_the_masters_are_members_under_their_new_names()
     assert serving.masters_after_change("b", "abc", before, after) == ["b.1"]
     assert serving.masters_after_change("a", "ac", before, after) == ["c.1"]
     assert serving.masters_after_change("a", "a", before, after) == ["b.1", "c.1", "d.1"]
+
+
+def test_a_node_becomes_synced_only_with_a_link_to_each_running_replica():
+    assert not serving.is_synced([view(FIRST, "bac", linked="ab", c=FOLLOWER)], "a", was_synced=False)
+    assert serving.is_synced([view(FIRST, "ba", linked="ab")], "a", was_synced=False)
+    assert not serving.is_synced([view(FIRST, "bac", linked="ab")], "a", was_synced=False)
+
+
+def test_a_replica_that_only_the_leader_reaches_delays_a_new_node_and_no_synced_one():
+    statuses = {"b": FOLLOWER._replace(term=1, in_sync="bac", has_quorum=True), "c": FOLLOWER}
+    own = [serving.view_with_log(FIRST, statuses, "bc", needs_quorum=True)]
+    assert not serving.is_synced(own, "c", was_synced=False)
+    assert serving.is_synced(own, "c", was_synced=True)
+
+
+def test_one_of_two_replicas_that_lose_their_link_stays_synced():
+    assert serving.is_synced([view(FIRST, "bac", linked="ab")], "a", was_synced=True)
+    assert not serving.is_synced([view(FIRST, "bac", linked="bc")], "c", was_synced=True)
+
+
+def test_a_node_stays_synced_while_a_restarted_replica_has_no_link_to_it():
+    assert serving.is_synced([view(FIRST, "bac", linked="bc")], "c", was_synced=True, newcomers="a")
 
 
 def test_the_master_of_one_shard_is_its_leader():
