@@ -125,8 +125,8 @@ def is_synced(own: Sequence[ShardView], me: str, *, was_synced: bool, newcomers:
             return False
         if not was_synced:
             return row.is_in_sync and not view.unlinked
-        cut_off = set(view.unlinked).difference(newcomers)
-        yields = any(one.is_current and one.member < me and one.member in cut_off for one in view.replicas)
+        partitioned = set(view.unlinked).difference(newcomers)
+        yields = any(one.is_current and one.member < me and one.member in partitioned for one in view.replicas)
         return (row.is_current or not view.leader) and not yields
 
     return all(map(counts, own))
