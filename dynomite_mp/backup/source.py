@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qs, unquote, urlsplit
 
 from dynomite_mp.backup.connection import Connection, Unavailable
 from dynomite_mp.backup.progress import Progress
@@ -52,7 +52,7 @@ def endpoint_of(url: str, password: str | None, make_context: Callable[[], ssl.S
             raise ValueError
     except ValueError:
         raise BackupError("the source is not a valid URL", "write redis://[USER:PASSWORD@]HOST[:PORT]") from None
-    if address.path is None and parts.path.strip("/"):
+    if "db" in parse_qs(parts.query) or (address.path is None and parts.path.strip("/")):
         raise BackupError("the source URL names a database", "leave it out to import all, or give --database")
     destination = Destination(address, make_context() if SCHEMES[parts.scheme] else None, address.host)
     return Endpoint(destination, unquote(parts.username or "") or None, password or unquote(parts.password or ""))

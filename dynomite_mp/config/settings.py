@@ -652,6 +652,11 @@ class Config:
         is_external_redis = self.datastore is not None and self.data_store is DataStore.REDIS
         return is_external_redis and self.databases < SETTINGS["databases"].default_value()
 
+    @property
+    def copied_databases(self) -> int:
+        """A managed datastore also has the other nodes' writes in the databases that this node does not serve."""
+        return self.databases if self.leaves_databases else int(SETTINGS["databases"].default_value())
+
     def peer_timeout_ms(self, *, same_datacenter: bool, write: bool) -> int:
         """Deadline of a request to a peer."""
         given = self.dyn_write_timeout if write else self.dyn_read_timeout

@@ -269,3 +269,23 @@ def test_under_fan_out_the_datastore_of_a_stopped_node_replaces_no_keys(nodes):
         wait_for(lambda: node.call("SET", "later", 1) == b"OK", 30, "a write")
         assert "may be the datastore of" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
         assert node.call("GET", "later") == b"1"
+
+
+def test_a_managed_datastore_supplies_the_databases_that_its_node_does_not_serve(nodes):
+    narrow, wide = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}})
+    narrow.conf["databases"] = 1
+    cluster = Cluster(made)
+    cluster.start()
+    cluster.wait_leading()
+
+    def stored(node):
+        with node.store() as store:
+            return store.call("SELECT", 3) and store.call("GET", "k")
+
+    with wide.connect() as client:
+        assert [client.call("SELECT", 3), client.call("INCR", "k")] == [b"OK", 1]
+    wait_for(lambda: stored(narrow) == stored(wide) == b"1", 30, "the write")
+    with wide.store() as store:
+        assert store.call("FLUSHALL") == b"OK"
+    wide.logged("the sync is complete", 60)
+    assert stored(wide) == b"1"

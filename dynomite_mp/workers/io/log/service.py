@@ -410,8 +410,8 @@ class LogService:
     def datastore(self, shard: Shard) -> Datastore:
         config, store = self._context.config, self._context.datastore
         user, password = (store.user, store.password) if store else (None, None)
-        secret = secrets.token_hex(16).encode()
-        options = StoreOptions(config.databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
+        secret, databases = secrets.token_hex(16).encode(), config.copied_databases
+        options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=lambda: self.wall_us() // 1000, own_flushes=lambda: self.own_flushes)
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")

@@ -201,7 +201,7 @@ class MoveService:
         return keys_in(self._context.config, ranges)
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:
-        options = StoreOptions(self._context.config.databases, clock_ms=lambda: self.wall_us() // 1000)
+        options = StoreOptions(self._context.config.copied_databases, clock_ms=lambda: self.wall_us() // 1000)
         return self._kind.datastore(name, self.keys_in(ranges), options)
 
     def connect(self, is_wanted: bool) -> None:
