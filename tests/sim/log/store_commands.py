@@ -474,6 +474,7 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
     keys.set(key, Stream(*plain) if make is Stream else make(plain))
     if int(ttl):
         keys.expiries[key] = int(ttl) if b"ABSTTL" in names else keys.now_ms + int(ttl)
+        keys.get(key)  # Redis stores no value whose deadline has passed
     return OK
 
 
