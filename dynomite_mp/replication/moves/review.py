@@ -128,17 +128,21 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
     ]
     rows, cost_bytes = [], 0
     shortages: dict[bool, list[str]] = {True: [], False: []}  # by whether writes would fail, or keys be lost
-    is_cache = all(facts[node.address].evicts for node in current.nodes if node.address in facts)
+    members = [facts[node.address] for node in current.nodes if node.address in facts]
+    is_cache = all(one.evicts and one.max_bytes for one in members)
     for node in sorted({**before.nodes, **after.nodes}.values(), key=lambda one: (one.dc, one.rack)):
         old, new = before.ranges_of(node.id), after.ranges_of(node.id)
         keys, size_bytes = _estimated(without(new, old), sources, space)
         cost_bytes = max(cost_bytes, size_bytes + keys * KEY_BYTES)
         own = facts.get(node.address)
         needs_bytes, max_bytes = (own.used_bytes + size_bytes + keys * TABLE_BYTES, own.max_bytes) if own else (0, 0)
+        if own is not None and own.evicts and not is_cache:  # one token may have most keys, and eviction is silent
+            givers = (one for owned, one in sources if common(without(new, old), owned))
+            needs_bytes = own.used_bytes + sum(one.size_bytes + one.keys * TABLE_BYTES for one in givers)
         if own is not None and keys and 0 < max_bytes < needs_bytes / NEARLY_FULL:
             text = f"would need about {needs_bytes / MIB:.1f} MiB of memory, and may use {max_bytes / MIB:.1f} MiB"
             shortages[needs_bytes > max_bytes and not (own.evicts and is_cache)].append(f"{node.address} {text}")
-        if own is not None and own.evicts and not is_cache and new and not old:
+        if own is not None and own.evicts and max_bytes and not is_cache and new and not old:
             shortages[False].append(EVICTS % node.address)
         rows.append({
             "address": node.address, "datacenter": node.dc, "rack": node.rack,

@@ -130,6 +130,15 @@ def test_keys_that_were_safe_from_eviction_must_fit_into_a_new_node_that_evicts(
     assert ("new:1 would need" in plan["refusal"]) == is_refused and review.EVICTS % "new:1" in plan["warnings"]
 
 
+@pytest.mark.parametrize("has_policy", [False, True], ids=["noeviction", "a policy without a limit"])
+def test_a_new_node_that_evicts_needs_room_for_all_keys_of_its_source(has_policy):
+    current = ClusterMap(1, 1, 0, even(1, 1))
+    facts = facts_of(current, max_bytes=80 << 20, evicts=True)
+    facts["n0.0:1"] = facts["n0.0:1"]._replace(size_bytes=100 << 20, evicts=has_policy)
+    wanted = review.reviewed(current, Changes(add=("new:1",)), facts, (), SPACE, 7)
+    assert "new:1 would need about 100" in review.described(current, wanted, facts, SPACE)["refusal"]
+
+
 @pytest.mark.parametrize(
     ("racks", "evicting", "changes", "is_refused"),
     [
