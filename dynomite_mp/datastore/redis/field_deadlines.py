@@ -19,8 +19,9 @@ from itertools import chain
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.per_write import split_name
-from dynomite_mp.datastore.redis.transactions import Step, Transactions
+from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import EXPECT, Write
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request

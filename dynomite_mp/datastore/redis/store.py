@@ -18,6 +18,7 @@ from dynomite_mp.datastore.redis import elements
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
+from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
@@ -32,7 +33,7 @@ from dynomite_mp.datastore.redis.per_write import (
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
-from dynomite_mp.datastore.redis.transactions import Full, Rejected, Step, Transactions, trouble
+from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH, Watches
 from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write

@@ -17,6 +17,7 @@ from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, Step, with_refusals
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.per_write import in_turn
@@ -27,9 +28,6 @@ from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_notes import calls_in
-
-Step = tuple[int, bytes]
-"""A database, and a command for it."""
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
 FORCE: Final = b"""
@@ -75,7 +73,7 @@ class Transactions:
         self.key = RESERVED + shard.encode()
         self._watch = request(b"WATCH", self.key)
         self._end = EXEC + self._watch
-        self._protocol = 2
+        self._protocol, self._databases = 2, ExistingDatabases()
         self._record: bytes | None = None  # the last one that was stored
         self._has_record = False  # the datastore had one when this connection last read or stored it
         self.is_redis_6 = False
@@ -89,7 +87,7 @@ class Transactions:
 
     def reset(self) -> None:
         """Takes note of a new connection."""
-        self._protocol = 2
+        self._protocol, self._databases = 2, ExistingDatabases()
 
     def read_record(self) -> Job[bytes | None]:
         get = request(b"UNWATCH") + self._watch + request(b"GET", self.key)
@@ -115,6 +113,7 @@ class Transactions:
     ) -> Job[list[bytes]]:  # fmt: skip
         """One reply for each step. `is_stored`: a step stores the record. `is_timed`: the datastore's clock is checked
         behind it. Raises Full or Rejected."""
+        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
         storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
         steps, tail, tail_count = self._fitted(steps), storing + self._end, (3 if record else 2) + is_timed
         tail, before_ms = (tail + TIME, self._own_clock.clock_ms()) if is_timed else (tail, 0)
@@ -147,7 +146,7 @@ class Transactions:
         if record:
             self._has_record = True
             results.pop()
-        return _without(results, selects) if selects else results
+        return with_refusals(_without(results, selects), missing) if selects or missing else results
 
     def _queue_in_parts(self, steps: Sequence[Step]) -> Job[tuple[list[bytes], list[int]]]:
         """Begin a transaction in several exchanges, so that the io worker copies only one of them in each turn. Return
@@ -220,13 +219,15 @@ class Transactions:
 
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
         """The same without a transaction and without a record."""
+        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
         payload, count, selects = in_turn(steps, b"", b"")
         yield from self._speak(protocol)
-        return _without((yield Exchange(payload, count)), selects) if count else []
+        return with_refusals(_without((yield Exchange(payload, count)), selects), missing) if count else []
 
     def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full. `may_flush`: this transaction may have
         removed the record itself."""
+        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
         self.is_full, self.full_checks = True, FULL_CHECKS
         storing = self._storing(record, b"XX") if self._has_record and not may_flush else self._storing(record)
         commands, _, selects = in_turn(self._fitted(steps), b"", storing)
@@ -242,7 +243,7 @@ class Transactions:
             yield from self.forced((), record)
         elif record:
             self._record, self._has_record = record, True
-        return _without(results, selects)[: len(steps)]
+        return with_refusals(_without(results, selects)[: len(steps)], missing)
 
     def _fitted(self, steps: Sequence[Step]) -> Sequence[Step]:
         return [(database, for_redis_6(command)) for database, command in steps] if self.is_redis_6 else steps

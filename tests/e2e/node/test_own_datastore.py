@@ -289,3 +289,21 @@ def test_a_managed_datastore_supplies_the_databases_that_its_node_does_not_serve
         assert store.call("FLUSHALL") == b"OK"
     wide.logged("the sync is complete", 60)
     assert stored(wide) == b"1"
+
+
+def test_the_log_runs_no_command_of_a_missing_database_in_database_0(nodes):
+    made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, replication="log")
+    with kit.server(None, "--databases", "1") as store, kit.server(None, "--databases", "1") as second:
+        made[0].conf["servers"], made[1].conf["servers"] = servers_of(store), servers_of(second)
+        cluster = Cluster(made)
+        cluster.start()
+        cluster.wait_leading()
+        assert made[0].call("INCR", "k") == 1
+        with made[0].connect() as client:
+            client.call("SELECT", 2)
+            for words in (("INCR", "k"), ("DEL", "k"), ("EVAL", "return redis.call('del', KEYS[1])", 1, "k")):
+                assert "fewer databases" in str(client.call(*words))
+            client.call("FLUSHDB")
+            assert "fewer databases" in str(client.call("SET", "k", "other"))
+        assert made[0].call("INCR", "k") == 2
+        wait_for(lambda: ask(store, "GET", "k") == ask(second, "GET", "k") == b"2", 30, "the write")

@@ -15,10 +15,11 @@ Invariants:
 
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 
+from dynomite_mp.membership.route cimport LEVEL_ONE, LEVEL_QUORUM
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED,
-    ROUTING_REFUSED, SESSION_DISPATCHER,
+    ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET,
+    ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_DISPATCHER,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
@@ -207,6 +208,10 @@ cdef class Conversations:
         if database and row.key_kind != KEYS_NONE:
             if self.has_older_nodes:
                 return self.answers.refuse(source, E_OLDER_NODES)
+            if row.conflict == CONFLICT_OVERWRITE and level == LEVEL_ONE and self.owners.is_logged:
+                store = self.owners.datastores[0]
+                if store is not None and not store.has_databases:   # the outbox would acknowledge a write that fails
+                    level = LEVEL_QUORUM
             buf_clear(&self.addressed)
             self.protocol.in_database(p, scan, row, database, &self.addressed)
             p, scan = buf_ptr(&self.addressed), &addressed
