@@ -75,8 +75,7 @@ class RedisStore:
         self._rights = Rights(options.secret, options.user, options.password)
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
         self._is_near_limit = self._is_on_disk = False
-        self._largest_bytes = LARGEST_BYTES
-        self.reading_bytes = 0
+        self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
 
     @property
     def evicts(self) -> bool:
