@@ -23,11 +23,12 @@ from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.disk import free_space, layout
 from dynomite_mp.disk.engines import Changes, Engine, EngineWithoutChecksums
 from dynomite_mp.disk.engines.batches import BYTES_ENOUGH, ROWS_MOST
-from dynomite_mp.disk.layout import STATE_ROW, Damaged
+from dynomite_mp.disk.layout import STATE_ROW, Damaged, space_of, space_row
 
 MARK: Final = 0xFF
 HEAD: Final = struct.Struct("<BII")
 HEAD_BYTES: Final = HEAD.size
+LISTED_AT_ONCE: Final = 256
 CHECKED_AT_ONCE: Final = 64
 
 
@@ -71,6 +72,13 @@ class CheckedEngine:
         with self._translating():
             found = self._engine.after(position, count)
         return found if self._kind.has_checksums else [(row, self._value_in(row, stored)) for row, stored in found]
+
+    def in_spaces(self, first: int, end: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows of the spaces from `first` to just before `end`, with their values."""
+        position = space_row(first)
+        while rows := [one for one in self.after(position, LISTED_AT_ONCE) if space_of(one[0]) < end]:
+            yield from rows
+            position = rows[-1][0] + b"\0"
 
     def write(self, changes: Changes) -> None:
         with self._translating():

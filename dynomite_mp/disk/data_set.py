@@ -4,7 +4,7 @@
     none             none, or a later segment            is new; a node without replicas refuses it if it has a journal
     of segment N     from N on                           is complete, unless the machine or disk failed before a sync
     of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
-    N, a part of M   ends before M                       is the same, and has no valid position (stored_positions.py)
+    N, a part of M   ends before M                       is the same, and has no valid position (partial_checkpoint.py)
 
 Invariants:
 - The data set keeps its identity if and only if it has every acknowledged write.
@@ -18,11 +18,10 @@ import os
 import secrets
 import shutil
 import time
-from typing import Final
 
 from dynomite_mp import checked_files, page_cache
 from dynomite_mp.datastore.engines import DiskOptions
-from dynomite_mp.disk import damaged_keys, free_space, journal, layout, ownership, stored_positions
+from dynomite_mp.disk import damaged_keys, free_space, journal, layout, ownership, partial_checkpoint
 from dynomite_mp.disk.checked_engine import CheckedEngine
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
@@ -35,8 +34,6 @@ from dynomite_mp.protocol.redis.replies import text_of
 from dynomite_mp.protocol.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.disk")
-
-COUNTED_AT_ONCE: Final = 256
 
 
 class DataSet:
@@ -164,14 +161,13 @@ class DataSet:
         The engine's state is written last, so that a start after a crash repeats this step.
         """
         directory, state = self.options.directory, self.state
-        positions: list[tuple[bytes, bytes]] = []
         if state.segment:
             self._is_another(f"the journal of the engine's records is not in {directory}")
-            state.tallies = [self._tally(space, positions) for space in state.spaces]
+            if self._begun is None or self._begun > state.segment:
+                log.error("the engine may hold only a part of its last checkpoint; a replica needs a full sync")
+                partial_checkpoint.repair(self.engine, state)
+            state.tallies = [self._tally(space) for space in state.spaces]
             self.records.arrange(state.spaces, state.tallies)
-        if state.segment and (self._begun is None or self._begun > state.segment):
-            log.error("the engine may hold only a part of its last checkpoint; a replica needs a full sync")
-            self.engine.write(positions)
         for path in [journal.segment_path(directory, number) for number in journal.segments_in(directory)]:
             kept = checked_files.move_away(path, directory.parent)
             log.error("%s does not fit the engine's records, and is moved to %s", path, kept)
@@ -184,15 +180,10 @@ class DataSet:
         self.engine.write([layout.begun(state.segment), (layout.STATE_ROW, state.packed())])
         return begun.number, begun.size_bytes
 
-    def _tally(self, space: int, positions: list[tuple[bytes, bytes]]) -> list[int]:
-        """Count the keys of a space. Add the changes that would void its stored positions to `positions`."""
-        tally, position = [0] * 4, layout.space_row(space)
-        while rows := [one for one in self.engine.after(position, COUNTED_AT_ONCE) if layout.space_of(one[0]) == space]:
-            for row, record in ((row, Record.of(data)) for row, data in rows):
-                if (void := stored_positions.voided(record)) is not None:
-                    positions.append((row, void.packed()))
-                tally = layout.counted(tally, record)
-            position = rows[-1][0] + b"\0"
+    def _tally(self, space: int) -> list[int]:
+        tally = [0] * 4
+        for _, data in self.engine.in_spaces(space, space + 1):
+            tally = layout.counted(tally, Record.of(data))
         return tally
 
     # ---- while it serves

@@ -399,6 +399,21 @@ def as_whole(Records records, bytes row, bytes record):
     return Record.of(record)._replace(kind=KIND_HASH, value=hash_dump(records, records.stored(&place))).packed()
 
 
+def recounted(Records records, bytes row):
+    cdef Row place = row_named(row)
+    cdef Entry* entry = records.stored(&place)
+    cdef HashHead head = head_of(entry)
+    cdef bytes record = entry.record[:entry.size]
+    cdef ByteBuffer listed = ByteBuffer()
+    if not head.parts:
+        return record
+    all_fields(records, entry, &listed.buf)
+    head.fields, head.size = buf_len(&listed.buf) // sizeof(Field), 0
+    for at in range(head.fields):
+        head.size += (<Field*>buf_ptr(&listed.buf))[at].whole.n
+    return Record.of(record)._replace(value=(<char*>&head)[:sizeof(HashHead)]).packed() if head.fields else None
+
+
 def write_back(Records records, bytes row, bytes record):
     cdef Row place = row_named(row)
     cdef Entry* entry = records.stored(&place)

@@ -270,7 +270,7 @@ cdef bint do_dump(Records records, Call* call, Entry* entry) except -1:
     elif entry.record[0] == KIND_FIELDS:
         dump = hash_dump(records, entry)
     else:
-        dump = plain_value(dump) or dump
+        dump = plain_value(dump, keeps_counters=True) or dump
     return say_text(call, Piece(dump, len(dump)))
 
 

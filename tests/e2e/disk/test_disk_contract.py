@@ -39,6 +39,41 @@ def test_a_journal_that_is_damaged_within_a_checkpoint_voids_the_position(tmp_pa
         assert list((tmp_path / "damaged").iterdir())
 
 
+@pytest.mark.parametrize("parts", [0, 5])
+def test_a_hash_that_has_lost_parts_with_the_journal_is_counted_again_and_can_be_replaced(tmp_path, parts):
+    fill = "HSET", "h", *(word for at in range(200) for word in (at, "v" * 50))
+    with DiskStore("lmdb", tmp_path / "store") as store:
+        store.call("HSET", "source", "f", "v")
+        disk_positions.end_in_checkpoint(store, 1, len(disk_positions.KEYS) + 3 + parts, [fill])
+        disk_positions.lose_journal(store)
+        fields = len(store.start().call("HKEYS", "h"))
+        assert store.call("HLEN", "h") == fields < 200
+        assert store.call("EXISTS", "h") == bool(parts)
+        assert store.call("DBSIZE") == len(store.call("KEYS", "*"))
+        store.call("RESTORE", "h", 0, store.call("DUMP", "source"), "REPLACE")
+        assert store.call("HGETALL", "h") == [b"f", b"v"]
+
+
+def test_keys_that_followed_a_flush_in_a_lost_journal_do_not_return_with_the_next_flush(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store:
+        disk_positions.end_in_checkpoint(store, 1, 500, [("FLUSHALL",)])
+        disk_positions.lose_journal(store)
+        assert disk_positions.verdict(store.start()) == "void"
+        store.call("FLUSHALL")
+        assert set(store.call("MGET", *disk_positions.KEYS)) == {None}
+
+
+def test_a_stream_that_is_not_loaded_is_dumped_with_its_counters(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store:
+        for number in range(1, 8):
+            store.call("XADD", "s", "MAXLEN", 3, f"{number}-1", "f", "v")
+        store.checkpoint()
+        assert store.crash().figure("disk_lent_keys") == "0"
+        store.call("RESTORE", "copy", 0, store.call("DUMP", "s"))
+        copy = store.call("XINFO", "STREAM", "copy")
+        assert copy[copy.index(b"entries-added") + 1] == 7
+
+
 def test_a_script_changes_a_large_hash_without_loading_it(tmp_path):
     with DiskStore("lmdb", tmp_path / "store") as store, server() as bare, Resp(bare.host, bare.port) as other:
         fill = [("HSET", "h", f"f{at}", at) for at in range(FIELDS)]

@@ -13,6 +13,7 @@ from dynomite_mp.disk.engines import mysql
 from dynomite_mp.errors import StoreError
 from tests.kit.load.disk_store import DiskStore, MariaDB, lacks
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, wait_for
+from tests.kit.scenarios import disk_positions
 
 pytestmark = pytest.mark.skipif(bool(lacks("mysql")), reason=lacks("mysql"))
 
@@ -174,3 +175,10 @@ def test_after_a_clean_stop_a_start_with_another_directory_loses_no_write(server
             right.call("SET", "late", 1)
             assert right.end() == 0 and "has not taken the last writes" in right.log()
         assert right.start().call("GET", "late") == b"1"
+
+
+def test_after_a_kill_in_a_checkpoint_a_start_with_another_directory_has_an_exact_position(server, tmp_path):
+    with server.store(tmp_path / "old", "interrupted") as store:
+        disk_positions.end_in_checkpoint(store, 1, 900)
+    with server.store(tmp_path / "new", "interrupted") as store:
+        assert disk_positions.verdict(store) == "exact"

@@ -17,6 +17,8 @@ from tests.kit.cluster import many
 from tests.kit.load.disk_store import DiskStore, running_store
 from tests.kit.nodes import wait_for
 
+Commands = Sequence[tuple[str | int, ...]]
+
 KEYS = [b"key:%d" % number for number in range(1000)]
 POSITION = RESERVED + b"shard"
 # An engine writes a checkpoint in parts of a size that it chooses. Small parts make every row a possible end.
@@ -42,15 +44,16 @@ engine.Opened.write = dying_write
 """
 
 
-def write_round(store: DiskStore, number: int) -> None:
+def write_round(store: DiskStore, number: int, first: Commands = ()) -> None:
     record = Record(FORMAT, 7, 1, number, number, (), Contents.EXACT, {}, {}).stored()
     pairs = [word for key in KEYS for word in (key, number)]
     with store.connect() as client:
-        assert many(client, [("MULTI",), ("MSET", *pairs), ("SET", POSITION, record), ("EXEC",)])[-1] == [b"OK"] * 2
+        replies = many(client, [("MULTI",), *first, ("MSET", *pairs), ("SET", POSITION, record), ("EXEC",)])
+    assert replies[-1][-2:] == [b"OK"] * 2
 
 
-def end_in_checkpoint(store: DiskStore, number: int, rows: int) -> None:
-    """Store one round whole, and a part of the next one."""
+def end_in_checkpoint(store: DiskStore, number: int, rows: int, first: Commands = ()) -> None:
+    """Store one round whole, and a part of the next one, which begins with the commands of `first`."""
     trigger = store.directory.with_name("trigger")
     if not store.preamble:
         store.preamble = DYING.format(engine=store.options.engine, trigger=str(trigger), keys=len(KEYS))
@@ -58,11 +61,16 @@ def end_in_checkpoint(store: DiskStore, number: int, rows: int) -> None:
     write_round(store, 2 * number)
     store.checkpoint()
     trigger.write_text(str(rows))
-    write_round(store, 2 * number + 1)
-    with contextlib.suppress(OSError):  # a timed checkpoint may have ended it
+    with contextlib.suppress(OSError):  # a timed checkpoint, or that of a flush, may end it first
+        write_round(store, 2 * number + 1, first)
         store.call("BGSAVE")
     wait_for(lambda: store.child is not None and not store.child.alive(), 60, "the end of the store")
     trigger.unlink()
+
+
+def lose_journal(store: DiskStore) -> None:
+    for segment in journal.segments_in(store.directory):
+        journal.segment_path(store.directory, segment).unlink()
 
 
 def verdict(store: DiskStore) -> str:
@@ -82,8 +90,8 @@ def kill_in_checkpoints(engine: str, directory: Path, rows: Sequence[int]) -> Co
     with running_store(engine, directory) as store:
         for number, (count, loses_journal) in enumerate((one, loses) for one in rows for loses in (False, True)):
             end_in_checkpoint(store, number + 1, count)
-            for segment in journal.segments_in(store.directory) if loses_journal else ():
-                journal.segment_path(store.directory, segment).unlink()
+            if loses_journal:
+                lose_journal(store)
             verdicts[found := verdict(store.start())] += 1
             assert loses_journal or (found, store.call("GET", KEYS[0])) == ("exact", b"%d" % (2 * number + 3))
     return verdicts
