@@ -9,10 +9,13 @@ Replicas evict separately, so a write that fails is logged too:
 - If it finds no item, followers and other datacenters delete theirs. They would keep serving a value that the client
   has tried to change.
 - If an add finds an item, followers that have evicted it get it. The client would miss there for ever, and add in vain.
+
+Invariant: an entry's size is bounded, although a request of a few bytes may put a whole item into it.
 """
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executed, Job, Work
@@ -45,10 +48,15 @@ WRITES: Final = frozenset(row.name.encode() for row in COMMANDS if row.access ==
 PROBED: Final = frozenset(row.name.encode() for row in COMMANDS if row.replicate == "effect:keys")
 INCREMENTS: Final = frozenset({b"mc:incr", b"mc:decr", b"mc:ma"})
 NEED_ITEM: Final = INCREMENTS | {b"mc:touch"}
+LOG_ITEM: Final = (PROBED - INCREMENTS) | {b"mc:gat", b"mc:gats", b"mc:mg.led"}
+"""The entry of such a write has an item of unknown size, as its result or in its reply."""
 HAVE_IDS: Final = frozenset(name.encode() for name in WITH_IDS)
 MISSES: Final = (b"NOT_FOUND", b"NF", b"EN")
 NOT_STORED: Final = (b"NOT_STORED", b"NS")
 OK: Final = b"OK\r\n"
+UNKNOWN_PER_ITEM: Final = 8
+"""So many items of unknown size count as one of the largest size. With fewer, small items need more transactions."""
+OFFERED_AT_ONCE, OFFERED_BYTES = 16, 4 << 20
 
 
 @dataclass(slots=True)
@@ -84,7 +92,8 @@ class MemcacheExecutor:
             return Work(False, (), [], len(command), reply=error_line("reserved_key"))
         if name not in WRITES or (name == b"mc:mg.led" and not any(flag[0] in b"TNR" for flag in flags_in(words))):
             return Work(False, (), [Step(command, words)], len(command))
-        return Work(True, keys, [Step(command, words)], len(command), is_overwrite=name in OVERWRITES)
+        size_bytes = len(command) + (self._keyspace.item_bytes_most // UNKNOWN_PER_ITEM if name in LOG_ITEM else 0)
+        return Work(True, keys, [Step(command, words)], size_bytes, is_overwrite=name in OVERWRITES)
 
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
         raise AssertionError("MemcacheCommands.joins accepts no command")
@@ -155,11 +164,18 @@ class MemcacheExecutor:
             yield from self._offer_items(refused, executed, now_ms)
 
     def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
-        """Log the items that adds have found. An item that this transaction writes reaches the followers anyway."""
+        """Log the items that adds have found. An item that this transaction writes reaches the followers anyway.
+
+        Items beyond OFFERED_BYTES are left out. A client that still misses one will add it again.
+        """
         works = {key: work for work, key in refused if key not in executed.keys}
-        replies = yield from self._transactions.read([text_of(peek(key)) for key in works])
+        keys, replies, size_bytes = iter(works), list[bytes](), 0
+        while size_bytes < OFFERED_BYTES and (some := list(islice(keys, OFFERED_AT_ONCE))):
+            found = yield from self._transactions.read([text_of(peek(key)) for key in some])
+            replies += found
+            size_bytes += sum(map(len, found))
         taken = []
-        for (key, work), reply in zip(works.items(), replies, strict=True):
+        for (key, work), reply in zip(works.items(), replies, strict=False):
             if command := addition(put(key, item_in(reply, now_ms // 1000))):
                 work.writes, executed.keys[key] = [(EXPECT, 0, (key,), command, b"", 0)], None
             elif b"W" in reply.partition(b"\r\n")[0].split(b" "):  # the recache flag of a stale item is for a client

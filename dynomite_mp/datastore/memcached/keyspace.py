@@ -29,6 +29,7 @@ class Keyspace:
         self._owns = owns
         self._is_only_shard = is_only_shard
         self.is_flush_allowed = True
+        self.item_bytes_most = 0
 
     def scan(self, cursor: int) -> Job[tuple[int, list[bytes]]]:
         if not cursor:

@@ -8,6 +8,7 @@ Every memcached evicts, so a missing item is a miss and no fault. A follower the
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from hashlib import blake2b
+from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
@@ -25,6 +26,7 @@ from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of, peek, put
 
 ITEM_OVERHEAD_BYTES: Final = 1024
+MEASURED_MOST: Final = 64
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 
 
@@ -87,7 +89,8 @@ class MemcacheStore:
         self._seed = blake2b(self._seed, digest_size=16).digest()
         self._ids.mark = int.from_bytes(self._seed) % MARKS + 1  # memcached may have restarted and reuse its ids
         settings = yield from statistics(b"stats settings\r\n")
-        is_small = int(settings.get(b"item_size_max", 0)) < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
+        self._keyspace.item_bytes_most = int(settings.get(b"item_size_max", 0))
+        is_small = self._keyspace.item_bytes_most < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
         self.is_full = is_small or settings.get(b"evictions") == b"off"
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
         self.evicts = True  # the position may be missing for that reason
@@ -174,9 +177,11 @@ class MemcacheStore:
         return 0
 
     def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
-        """A listing cannot be asked for a smaller page, and item_size_max bounds each value."""
-        yield from ()
-        return len(keys)
+        """Measures a sample, because measuring a small item costs as much as reading it."""
+        step = len(keys) // MEASURED_MOST + 1
+        replies = yield from self._transactions.read([line_of(b"mg", key, b"s u") for key in keys[::step]])
+        sums = accumulate(int(reply.split()[1][1:]) if reply.startswith(b"HD s") else 0 for reply in replies)
+        return next((at * step for at, total in enumerate(sums) if step * total > size_bytes), len(keys))
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._transactions.read([line_of(b"mg", key, b"u") for key in keys])

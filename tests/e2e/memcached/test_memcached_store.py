@@ -13,6 +13,7 @@ from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
 from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
 from dynomite_mp.protocol.memcache.client_text import requests_in
 from dynomite_mp.protocol.memcache.items import line_of
+from dynomite_mp.replication.log.batches import Batch
 from tests.kit.load.memcache_client import BareMemcached
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
@@ -279,3 +280,28 @@ def test_records_of_any_length_take_few_pages_from_the_items(connect):
         replica.run(replica.store.save(b"r " * (length // 2)))
     assert replica.client.call(b"stats slabs").count(b":total_pages") == 4
     assert connect(server=replica.server).record == b"r " * (length // 2)
+
+
+def store_large_items(replica):
+    keys = [b"k%d" % number for number in range(60)]
+    assert {replica.client.set(key, bytes(900_000)) for key in keys} == {b"STORED\r\n"}
+    return keys
+
+
+@pytest.mark.parametrize(
+    "text", [b"append %b 0 0 1\r\nx", b"ms %b 1 MP\r\nx", b"add %b 0 0 1\r\nx", b"gat 99 %b", b"mg %b T99 v"]
+)
+def test_small_requests_for_large_items_make_an_entry_of_bounded_size(connect, text):
+    leader, batch = connect("-m", "256"), Batch(0)
+    executor = leader.store.executor()
+    for key in store_large_items(leader):
+        if batch.has_room:
+            batch.add(executor.prepare(as_request(text % key), 2, now_ms()), 0, 0, 0, None, 0)
+    leader.run(executor.run(batch.works, b"record", now_ms))
+    assert 0 < sum(len(write[3]) + len(work.reply) for work in batch.works for write in work.writes) < 32 << 20
+
+
+def test_a_page_of_named_keys_is_bounded_by_the_size_of_their_items(connect):
+    replica = connect("-m", "256")
+    keys = [b"no such key", *store_large_items(replica)]
+    assert replica.run(replica.store.fitting(keys, 8 << 20)) == 10
