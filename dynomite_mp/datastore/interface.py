@@ -234,8 +234,8 @@ class Datastore(Protocol):
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         """About `count` keys of this shard, from cursor 0 until the cursor is 0 again."""
 
-    def positions(self) -> Job[list[str]]:
-        """The shards that have a record in this datastore, if it can return to an earlier state."""
+    def positions(self) -> Job[dict[str, bytes]]:
+        """The records in this datastore by shard, if it can return to an earlier state."""
 
     def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
         """About how many of the first keys have values of that size together."""

@@ -37,9 +37,9 @@ from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values, fram
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
-from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy, in_parts
+from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting
+from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
 
 log = logging.getLogger("dynomite_mp.io")
 

@@ -1,10 +1,10 @@
 """The size of a copy's pages, and the parts in which a large one arrives. All copiers share this."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final, Generic, TypeVar
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.log.entries import OVERWRITE, Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.protocol.log.moves import Pulled
 
@@ -12,6 +12,8 @@ PAGE_BYTES: Final = 1 << 20
 PAGE_BYTES_MOST: Final = 8 * PAGE_BYTES  # the source enforces it, because the last page does not predict the next
 PAGE_KEYS_FIRST, PAGE_KEYS_MOST = 16, 4096
 SKIPPED_MOST: Final = 64
+PUT_BYTES: Final = 8 << 20  # of one message; the io worker copies it in one turn
+TRANSACTION_BYTES_MOST: Final = 768 << 20  # Redis closes a connection that has queued 1 GiB
 
 Answer = TypeVar("Answer", Values, Pulled)
 
@@ -27,6 +29,27 @@ def fitting(datastore: Datastore, keys: Sequence[bytes]) -> Job[int]:
     if len(keys) <= PAGE_KEYS_FIRST:
         return len(keys)
     return max(PAGE_KEYS_FIRST, (yield from datastore.fitting(keys, PAGE_BYTES_MOST)))
+
+
+def in_parts(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
+    start = size_bytes = 0
+    for at, write in enumerate(writes, 1):
+        size_bytes += len(write[3])
+        if size_bytes >= PUT_BYTES or at == len(writes):
+            yield writes[start:at]
+            start, size_bytes = at, 0
+
+
+def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], bool]]:
+    """Yield parts that end between two values, so that a crash leaves the old value or the new one. Only a value that
+    no transaction can hold is divided. With each part comes whether it ends a value."""
+    start = size_bytes = 0
+    for at, write in enumerate(writes, 1):
+        size_bytes += len(write[3])
+        is_whole = at == len(writes) or writes[at][0] == OVERWRITE
+        if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
+            yield writes[start:at], is_whole
+            start, size_bytes = at, 0
 
 
 class Pager(Generic[Answer]):

@@ -168,9 +168,9 @@ class MemcacheStore:
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:
         return self._keyspace.scan(cursor)
 
-    def positions(self) -> Job[list[str]]:
+    def positions(self) -> Job[dict[str, bytes]]:
         yield from self.pause()
-        return []
+        return {}
 
     @property
     def reading_bytes(self) -> int:

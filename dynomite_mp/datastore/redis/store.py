@@ -59,6 +59,7 @@ LARGEST_BYTES: Final = 512 << 20
 TOO_LARGE: Final = (
     b"ERR its DUMP has %d bytes; shorten it, or raise proto-max-bulk-len and client-query-buffer-limit of all replicas"
 )
+UNREADABLE: Final = b"ERR the leader cannot read it: %b"
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
 
@@ -274,15 +275,18 @@ class RedisStore:
         later = range(database + 1, self._options.databases)
         return next((number for number in later if b"\ndb%d:" % number in sizes), 0), keys
 
-    def positions(self) -> Job[list[str]]:
-        cursor, found = b"0", []
+    def positions(self) -> Job[dict[str, bytes]]:
+        cursor, found = b"0", {}
         while True:
             asked = request(b"SCAN", cursor, b"MATCH", RESERVED + b"*", b"COUNT", KEYS_AT_ONCE)
             (page,) = yield from self._transactions.one_by_one([(0, asked)], 2)
             if is_error(page):
                 raise trouble(page)
             cursor, keys = parsed(page)
-            found += [key.removeprefix(RESERVED).decode(errors="replace") for key in keys if key.startswith(RESERVED)]
+            for key in (one for one in keys if one.startswith(RESERVED)):
+                (reply,) = yield from self._about_each(b"GET", [key])
+                if reply not in NULLS:
+                    found[key.removeprefix(RESERVED).decode(errors="replace")] = record_in(text_of(reply), self._owns)
             if cursor == b"0":
                 return found
 
@@ -412,7 +416,7 @@ class RedisStore:
         is_special = not (plain or is_error(dump))
         if is_special or kind not in elements.TYPES:
             if is_error(dump):
-                return [_unreadable(dump)]
+                return [_failing(UNREADABLE % dump[1:-2])]
             payload = plain or text_of(dump)
             if len(payload) > self._largest_bytes:  # an operator may have raised the limit
                 self._note_largest(*(yield from ask([LARGEST])))
@@ -423,7 +427,7 @@ class RedisStore:
         try:
             commands = yield from elements.commands_for(key, kind, ask, has_field_deadlines=is_special)
         except elements.Unreadable as failure:
-            return [_unreadable(failure.args[0])]
+            return [_failing(UNREADABLE % failure.args[0][1:-2])]
         return [request(b"UNLINK", key), *commands, *([request(b"PEXPIREAT", key, deadline)] if deadline else ())]
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
@@ -462,10 +466,6 @@ def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
     writes = [part for operation in entry.operations for write in operation[4] for part in by_key(write)]
     applied.has_moved_keys |= any(not write[2] and write[3] not in (b"", FLUSH) for write in writes)
     return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
-
-
-def _unreadable(error: bytes) -> bytes:
-    return _failing(b"ERR the leader cannot read it: " + error[1:-2])
 
 
 def _failing(why: bytes) -> bytes:

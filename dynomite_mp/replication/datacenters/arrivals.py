@@ -20,6 +20,7 @@ WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executed, Job
@@ -38,13 +39,16 @@ from dynomite_mp.protocol.log.entries import (
     remembered,
     unpack,
 )
-from dynomite_mp.replication.datacenters.copied_values import Page, judge
+from dynomite_mp.replication.datacenters import rollbacks
+from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, copied_reply, joined
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
+from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of
 from dynomite_mp.replication.datacenters.shipper import by_first_key, published
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
 
@@ -133,7 +137,7 @@ class Arrivals:
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours = self._marks.setdefault(key, Marks())
-            verdict = judge(page, Marks.unpacked(packed), ours, window, self._own, self._absent)
+            verdict = self._judge(page, key, Marks.unpacked(packed), window)
             if verdict.publishes:
                 self.to_publish[key] = False, WHOLE
             if verdict.takes:
@@ -149,6 +153,16 @@ class Arrivals:
             merged.append((taken if verdict.takes else [], reply, FROM_REMOTE_VALUE))
         return [(plain, copied_reply(b"", None, Lifetime().packed), FROM_REMOTE_VALUE), *merged] if plain else merged
 
+    def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
+        ours = self._marks[key]
+        own = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
+        if not own:
+            return judge(page, theirs, ours, window, self._own, self._absent)
+        ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
+        verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent)
+        # The value may lack a write that its vector claims, and a third datacenter may have that write.
+        return verdict._replace(publishes=True) if verdict.takes and UNLIMITED in own.values() else verdict
+
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
         self._sender = entry
@@ -162,6 +176,13 @@ class Arrivals:
                 taken += own if sync is Sync.REPLACES else self._datastore.if_absent(own)
                 self._values[key], self._merger.expected[key] = sync is not Sync.REPLACES, None
         return [(taken, pack((entry.seen, Lifetime().packed)), FROM_REMOTE_VALUE)] if taken else []
+
+    def note_missing(self, missing: MissingValues) -> None:
+        """Before the transaction, whose record claims the skipped writes."""
+        missing.remove(self._values)
+        for key, (place, is_needed, _) in self._merger.to_want.items():
+            if is_needed:
+                missing.add(key, place)
 
     # ---- whole values
 
@@ -247,8 +268,8 @@ class Arrivals:
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
                 self.to_publish.setdefault(key, (True, WHOLE))
-        kept = yield from datastore.values([key for key in failed if self._values.get(key)], False, self._merger.now_ms)
-        existing = {write[2][0] for write in datastore.if_absent(kept)}
+        if existing := {key for key in failed if self._values.get(key)}:
+            existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)

@@ -33,7 +33,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Pass
-from dynomite_mp.replication.datacenters import old_keys
+from dynomite_mp.replication.datacenters import old_keys, rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
@@ -79,6 +79,7 @@ class CatchUp:
         # At a cluster's first start, the other datacenters may not be running yet.
         self._may_be_first = self._held == old_keys.UNKNOWN and not has_generation(env.me)
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
+        self.forks: Seen = {}  # see rollbacks.py
         self.coming: Seen = {}
         """What the shard lacks, and can get by a catch-up."""
 
@@ -138,6 +139,8 @@ class CatchUp:
         sources = {one: one.status for one in self._shippers.values() if one.status and one.status.supplies}
         if self._round and not all(one in sources and one.target == own for one, own in self._round.sources):
             self._round = None
+        told = (one.status.origins for one in self._shippers.values() if one.status)
+        self.forks = rollbacks.forks_in((self._copy.origins, *told))
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
         self._blocked, self.coming = [], {}
         if self._is_outdated:
@@ -251,6 +254,7 @@ class CatchUp:
 
     def _departures(self) -> Iterator[tuple[int, int]]:
         origins = self._copy.origins
+        yield from (one for one in rollbacks.stored(self.forks).items() if one[1] > origins.get(one[0], 0))
         for origin in filter(self._has_gone, remote_origins(origins)):
             clock = max(origins.get(slot(Slot.CLOCK, origin), 0), origins.get(slot(Slot.PAGE, origin), 0))
             sender = self._shippers.get(place_of(origin))
@@ -348,6 +352,8 @@ class CatchUp:
         own = self._round
         if own is None or own.fetch is not None or not own.sources:
             return None
+        if self.forks and not self._copy.log.index(self._copy.log.last):  # so that no client waits for all of it
+            return self._copy.datastore.pause()
         if own.has_keys is None or own.passes[0].is_own:
             return self._look(own)
         self._ask(own, ())
@@ -377,6 +383,7 @@ class CatchUp:
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
         shipper, (_, term) = own.sources[0]
         have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._env.host.nonce()
+        have |= {origin: min(fork, have.get(origin, 0)) for origin, fork in self.forks.items()}
         cursor, which = 0 if keys else own.cursor, own.passes[0].which
         fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
         own.fetch = fetch._replace(is_portable=own.is_portable)

@@ -12,7 +12,7 @@ After a conflict, the shard sends its result to all datacenters, as after any co
 a third datacenter equal too, which may have merged the same writes one by one.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
@@ -43,6 +43,10 @@ class Page(NamedTuple):
     origins: dict[int, int]
     """What the transaction stores with the page."""
     is_last: bool = False
+    forks: Mapping[int, int] = {}
+    """See rollbacks.py."""
+    indexed: Mapping[bytes, Marks] = {}
+    """With forks: the marks of all writes of the shard's log."""
 
 
 class Verdict(NamedTuple):

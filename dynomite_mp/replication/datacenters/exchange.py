@@ -36,8 +36,9 @@ from dynomite_mp.protocol.log.messages import (
     Replies,
     Request,
 )
+from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
-from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
+from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, NOTICE, CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.homes import Homes
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
@@ -92,6 +93,7 @@ class Exchange:
         self._has_begun = False
         self._begins_with = self._last_page = 0  # entries
         self._fork: int | None = None  # another datacenter has merged other entries behind this one
+        self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
         self.is_behind = len(shard.members) == 1
         self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
 
@@ -128,16 +130,25 @@ class Exchange:
                 shipper.has_skipped = False
             if origins := self.catch_up.new_origins() if self.origin else {}:
                 return origins
-            return {} if has_named_entry and not self._has_sent_last else None
+            return {} if (has_named_entry and not self._has_sent_last) or self.repeated_wishes() else None
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
-        origins, self._fork, self._begins_with = self._positions.renewed(self._fork), None, self._copy.log.last + 1
+        origins, self._fork, self._begins_with = self._renewed(self._fork), None, self._copy.log.last + 1
         self.history.reset()
         return origins
+
+    def _renewed(self, fork: int) -> dict[int, int]:
+        """Entries behind the fork keep their origin if another receiver may have them. It would merge them twice."""
+        entries, positions = self._copy.log, self._positions
+        if len(self.shippers) == 1 or self._exposed <= fork:
+            return positions.renewed(fork)
+        forks = rollbacks.stored({positions.origin: entries.number_of(fork)})
+        return {**positions.renewed(entries.last), **forks, NOTICE: entries.number_of(entries.last + 1)}
 
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
         that the other datacenters learn what they may forget."""
         self._clock = (max(self._env.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
+        self._copy.missing.note(entry)
         writes = [one[4] for one in entry.operations if one[5] in (FROM_REMOTE, FROM_REMOTE_VALUE) or not one[4]]
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
@@ -223,6 +234,7 @@ class Exchange:
     def ship(self) -> None:
         has_work = any(one.status and (one.has_unsent or not one.is_current) for one in self.shippers)
         if has_work and self._may_send:
+            self._exposed = UNLIMITED
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(self.origin, current)
@@ -270,7 +282,9 @@ class Exchange:
         """Return a short job that makes no entry."""
         if job := self.catch_up.next_job() or self.history.next_job():
             return job
-        return self._supplier.next_job(self._clock) if self._may_send and not self.is_filling else None
+        if self._may_send and not self.is_filling and (job := self._supplier.next_job(self._clock)):
+            self._exposed = UNLIMITED
+        return job
 
     @property
     def has_page(self) -> bool:
@@ -291,6 +305,10 @@ class Exchange:
             yield from history.read(page.place, values.seen, may_skip=False)
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
             marks = dict((yield from history.look_up(page.place, values.seen, (row[0] for row in values.rows), floor)))
+        if page.has_history and (forks := self.catch_up.forks):
+            while not self._copy.log.index(self._copy.log.last):
+                yield from self._copy.datastore.pause()
+            page = page._replace(forks=forks, indexed=self._positions.marks_of([row[0] for row in values.rows]))
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
@@ -408,6 +426,11 @@ class Exchange:
         lacking = Lifetime.worst()
         return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
 
+    def repeated_wishes(self) -> list[Write]:
+        copy = self._copy
+        keys = copy.missing.to_repeat(copy.log.known_after, copy.log.last, copy.dirty) if copy.missing.keys else {}
+        return [wanted(key, (place, True, WHOLE), Lifetime.worst()) for key, place in keys.items()]
+
     def on_merged(self, origin: int, request: Request, entry: Entry, *, has_writes: bool) -> None:
         """The log has the transaction that ended with this request."""
         self._seen_by[place_of(origin)] = self._vector(origin, request)
@@ -431,7 +454,8 @@ class Exchange:
             is_known = seen is not None and (shipper.status is None or shipper.status.origin in seen)
             seqs.append(self._positions.last_seen(place, seen) if seen and is_known else 0)
             reachable += [] if self.catch_up.is_absent(place) else seqs[-1:]
-        self.keep_from = min(seqs) + 1 if min(seqs) >= self._copy.log.first else 0
+        are_true = not self.catch_up.forks or all(map(self.catch_up.has_supplied, self.shippers))  # their vectors
+        self.keep_from = min(seqs) + 1 if are_true and min(seqs) >= self._copy.log.first else 0
         self.history.forget(min(reachable, default=min(seqs)))
 
 

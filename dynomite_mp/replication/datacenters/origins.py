@@ -45,6 +45,7 @@ class Slot(IntEnum):
     COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base
+    FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
 
 
 class Sync(IntEnum):

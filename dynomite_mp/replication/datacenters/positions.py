@@ -87,11 +87,13 @@ class Positions:
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
         """If another datacenter has merged entries that this log does not have, return the last one that it has."""
-        log, origin = self._copy.log, self.origin
-        number = theirs.get(origin, 0)
+        origin = self.origin
+        fork = self._fork_before(theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0))
+        return self._fork_before(theirs.get(origin, 0), 0) if fork is None else fork  # a catch-up gives no clock
+
+    def _fork_before(self, number: int, clock: int) -> int | None:
+        log = self._copy.log
         seq = seq_of(log, number)
-        is_checked = number == theirs.get(slot(Slot.NUMBER, origin))
-        clock = theirs.get(slot(Slot.CLOCK, origin), 0) if is_checked else 0
         if seq < log.first and (not log.terms or seq < log.terms[0][1]):
             return None
         if not number or (log.number_of(seq) == number and not (clock and self._clock_at(seq) not in (0, clock))):

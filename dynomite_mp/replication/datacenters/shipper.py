@@ -14,6 +14,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     PUBLISHED,
     RESTATE,
+    WANTED,
     Entry,
     Write,
     entry_of,
@@ -189,7 +190,9 @@ class Shipper:
         for operation in entry.operations:
             own = operation[4]
             if own and own[0][0] == RESTATE:
-                writes += [published(key, values, None, {}, Lifetime()) for key, values in by_first_key(own).items()]
+                stale = {write[2] for write in entry.operations[-1][4] if write[0] == WANTED}
+                whole = by_first_key([write for write in own if write[2] not in stale])
+                writes += [published(key, values, None, {}, Lifetime()) for key, values in whole.items()]
             elif operation[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 writes += [write for write in own if write[2] and write[0] != CANCELLED]
         if self._owns is None:

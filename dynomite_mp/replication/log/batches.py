@@ -189,6 +189,8 @@ class Batches:
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
         writes = [(RESTATE, *write[1:]) for write in values]
         operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
+        if self._exchange is not None and (wishes := self._exchange.repeated_wishes()):
+            operations.append((0, 0, batch.started_us, None, wishes, AT_QUORUM))
         keys += notes
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
@@ -341,7 +343,9 @@ class Batches:
         merge = self._merge_of(request)
         wanted = batch.wanted[number] = []
         if kind == VALUES:
-            writes, timestamps = payload
+            writes, timestamps, *if_absent = payload
+            if any(if_absent):
+                timestamps = dict.fromkeys((yield from self._copy.datastore.missing(list(timestamps))), 0)
             yield from merge.look_up(timestamps)
             self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
             for key, timestamp in timestamps.items():
@@ -406,6 +410,10 @@ class Batches:
         seq, origins, record = copy.log.last + 1, copy.origins, None
         if batch.origins:
             origins = copy.origins_with((batch.origins,))
+            if batch.arrivals is not None:
+                batch.arrivals.note_missing(copy.missing)
+            elif copy.missing.keys:
+                copy.missing.remove(batch.journal)
             record = copy.record(self._term, seq, list(batch.journal), origins)
         elif not batch.works:
             return

@@ -10,11 +10,11 @@ interrupted can start again, with any leader, and merges each entry once.
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     CANCELLED,
@@ -22,9 +22,11 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     Entry,
     Operation,
+    Write,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
+from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -55,6 +57,7 @@ class HandOver:
         self._may_send_all = fork is not None and known_after <= fork
         self._env = env
         self._copy = copy
+        self._leader = leader
         self._is_following = fork is None
         self._fork = fork = copy.log.last if fork is None else fork
         ballot = copy.ballot
@@ -178,10 +181,12 @@ class HandOver:
         yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)
-        if is_conditional:
-            writes = datastore.if_absent(writes)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
-        pending = Pending(VALUES, AT_ANY, 0, (self._source, writes, timestamps), since=self._fork)
+        if is_conditional and self._env.peers.is_current(self._leader):
+            payload = additions(datastore, self._source, writes)
+        else:  # a leader of release 0.3.0 does not check which keys it has
+            payload = self._source, datastore.if_absent(writes) if is_conditional else writes, timestamps
+        pending = Pending(VALUES, AT_ANY, 0, payload, since=self._fork)
         self._values.take(pending)
         self._values.send([pending])
         if is_conditional:
@@ -201,6 +206,18 @@ class HandOver:
             if change.seq > self._after and key != ALL_KEYS:
                 self._wanted[key] = None
                 self._written.setdefault(key, change.timestamp)
+
+
+def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
+    """Return the values without the deletions that stand for missing keys."""
+    is_removal = datastore.conflicts().is_removal
+    return [write for own in by_first_key(values).values() if len(own) > 1 or not is_removal(own[0]) for write in own]
+
+
+def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:
+    """Return the payload of a VALUES request that leaves the leader's keys alone."""
+    writes = existing(datastore, values)
+    return source, writes, {write[2][0]: 0 for write in writes}, True
 
 
 def _whole(operation: Operation) -> Operation:

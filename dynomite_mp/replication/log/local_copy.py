@@ -16,7 +16,7 @@ Invariants:
 """
 
 import logging
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -29,12 +29,15 @@ from dynomite_mp.datastore.interface import (
     Job,
     JournalledRecord,
 )
-from dynomite_mp.protocol.log.entries import OVERWRITE, RESERVED, RESET, START, Entry, Position, Write, entry_of
+from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
+from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
+from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in, with_checksum
+from dynomite_mp.replication.pager import in_transactions
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -43,8 +46,6 @@ ORIGINS: Final = RESERVED + b"origins"
 EXPIRED: Final = RESERVED + b"expired:"
 """Among an entry's keys, before a time: the leader may lack keys with deadlines up to then, and its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
-PUT_BYTES: Final = 8 << 20  # of one message; the io worker copies it in one turn
-TRANSACTION_BYTES_MOST: Final = 768 << 20  # Redis closes a connection that has queued 1 GiB
 PAGE_KEYS: Final = 1000
 CLOCK_NOTE_MS: Final = 1000  # each note is synced
 RETRIED_ENTRIES: Final = 10_000
@@ -61,6 +62,7 @@ class LocalCopy:
         self.datastore = datastore
         self.log = EntryLog(disk)
         self._disk = disk
+        self._later_logs = LaterLogs(name, datastore)
         self.scratch = disk.scratch
         self._origins_most = origins_most
         self.contents = Contents.LOST
@@ -68,6 +70,7 @@ class LocalCopy:
         self._ahead = START
         self.dirty: Dirty = {}
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
+        self.missing = MissingValues()
         newest = self.log.read(self.log.last, 0)
         self.commit = entry_of(newest[0]).commit if newest else 0
         self.refusal = ""  # the datastore's last reason not to apply a write
@@ -202,6 +205,7 @@ class LocalCopy:
         """From now on it has no position. It still votes by what it has acknowledged."""
         self._raise_floor()
         self.contents, self._remains, self.dirty, self._ahead = contents, remains, {}, START
+        self.missing = MissingValues()
 
     def _raise_floor(self) -> None:
         if not self.remains:  # the entries of a sync were never acknowledged
@@ -232,7 +236,7 @@ class LocalCopy:
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
-            self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster,
+            self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster, self.missing.keys,
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -269,14 +273,16 @@ class LocalCopy:
             self.origins = self.origins_with(entry.origins for entry in page)
             yield from self.datastore.pause()
 
-    def open(self, latest_ms: int) -> Job[None]:
+    def open(self, latest_ms: int, *, is_founder: bool) -> Job[None]:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
-        than `latest_ms`."""
+        than `latest_ms`. `is_founder`: see Limits. A scan for later logs would prolong the pause of that switch."""
         if (noted_ms := self._disk.noted_clock_ms) > latest_ms:  # from a full disk, or from the datastore's start
             self.note_jump(noted_ms)
             self._disk.note_clock(0)
         stored = yield from self.datastore.open()
         record = record_in(stored)
+        if not (is_founder or (record and self.ballot.log_id)):
+            yield from self._later_logs.require_none()
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
         is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
@@ -285,6 +291,7 @@ class LocalCopy:
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
             self._remains, self._ahead = Remains(record.remains), record.ahead
+            self.missing = MissingValues(record.missing)
             if not self.ballot.log_id and record.base is not None and record.base > 0:  # the ballot may be lost
                 self.promise(base=self.ballot.base or record.base)
             self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
@@ -416,6 +423,8 @@ class LocalCopy:
             self.contents = Contents.MIXED
         journal = [key for entry in entries for key in entry.keys]
         for entry in entries:
+            if entry.clock:
+                self.missing.note(entry)
             if may_write_any_key(entry):
                 journal.append(ALL_KEYS)
             elif not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
@@ -473,27 +482,6 @@ class LocalCopy:
         yield from self.datastore.save(self.record(self.log.term_at(seq), seq, (), self.origins))
         self.log.truncate(seq)
         self.commit = min(self.commit, seq)
-
-
-def in_parts(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
-    start = size_bytes = 0
-    for at, write in enumerate(writes, 1):
-        size_bytes += len(write[3])
-        if size_bytes >= PUT_BYTES or at == len(writes):
-            yield writes[start:at]
-            start, size_bytes = at, 0
-
-
-def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], bool]]:
-    """Yield parts that end between two values, so that a crash leaves the old value or the new one. Only a value that
-    no transaction can hold is divided. With each part comes whether it ends a value."""
-    start = size_bytes = 0
-    for at, write in enumerate(writes, 1):
-        size_bytes += len(write[3])
-        is_whole = at == len(writes) or writes[at][0] == OVERWRITE
-        if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
-            yield writes[start:at], is_whole
-            start, size_bytes = at, 0
 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:

@@ -322,7 +322,7 @@ class Replica:
         self._copier.stop()  # the datastore may have lost what was copied, and its cursors
         self.source.end_scans()
         try:
-            yield from copy.open(self._env.wall_ms() + self._env.limits.skew_ms)
+            yield from copy.open(self._env.wall_ms() + self._env.limits.skew_ms, is_founder=self._env.limits.is_founder)
             yield from self._note_what_it_may_lose()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:

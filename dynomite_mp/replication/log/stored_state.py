@@ -46,6 +46,8 @@ class Record(NamedTuple):
     """That of `previous`. A snapshot of another history may have the same sequence number."""
     cluster: bytes | None = None
     """The `cluster_name` of the node that wrote it, which may be empty. None: unknown."""
+    missing: dict[bytes, tuple[int, int]] | None = None
+    """See datacenters/missing_values.py."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 

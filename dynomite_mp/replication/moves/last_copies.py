@@ -57,6 +57,7 @@ class LastCopies:
         if keys := self._listed[: self._page_keys]:
             keys = keys[: (yield from fitting(store, keys))]
             writes = yield from store.values(keys, False, self._host.wall_us() // 1000)
+            yield from store.verify()
             self._page_keys = next_page_keys(len(keys), writes, PAGE_KEYS, PAGE_BYTES)
             origin, self._pages = self._origin, self._pages + 1
             operation = origin, self._pages, EARLIEST_US, None, writes, AT_QUORUM

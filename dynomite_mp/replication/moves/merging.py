@@ -13,6 +13,7 @@ from typing import Final
 from dynomite_mp.protocol.log.entries import unpack
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Request, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
+from dynomite_mp.replication.log.hand_over import additions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Limits
@@ -116,5 +117,5 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
         return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0
     if 0 < empty_at >= known_after:
         return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0
-    writes = copy.datastore.if_absent([write for operation in operations for write in operation[4]])
-    return number, VALUES, AT_MAJORITY, 0, (page.source + 1, writes, {write[2][0]: 0 for write in writes}), 0, 0
+    writes = [write for operation in operations for write in operation[4]]
+    return number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), 0, 0

@@ -29,13 +29,15 @@ from dynomite_mp.protocol.log.entries import (
     pack,
     unpack,
 )
+from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.replication.log.entry_log import READ_BYTES, EntryLog
+from dynomite_mp.replication.log.hand_over import existing
 from dynomite_mp.replication.log.history import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
-from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.replication.moves.merging import Sender, leaders_of
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import EVERYTHING
@@ -91,7 +93,7 @@ class OldWrites:
         self._datacenter = datacenter
         self._former = former
         self._file = host.disk(min(former)).records("unmerged")
-        self._store = host.datastore(NAME, EVERYTHING)
+        self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
         self._shards: list[Shard] | None = None  # those that have yet to get the file
         self._next = 0  # of its records
@@ -99,13 +101,15 @@ class OldWrites:
     # ---- collecting
 
     def collect(self) -> Job[None]:
-        yield from self._store.open()
+        has_position = yield from self._open()
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
         origin, keys = _origin_of(self._host.nonce()), list(self._whole)
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
             writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, self._host.wall_us() // 1000)
+            yield from self._store.verify()
+            writes = writes if has_position else existing(self._store, writes)  # the keys may be lost, and not deleted
             operations = [(origin, at + 1, self._whole[one[2][0]] + 1, None, [one], AT_QUORUM) for one in writes]
             self._file.append([pack((origin, at + 1, operations, {}))])
         for name in self._former:
@@ -115,6 +119,14 @@ class OldWrites:
                         blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
                         self._add(_origin_of(origin), number, [blind], {})
                 yield from self._store.pause()
+
+    def _open(self) -> Job[bool]:
+        """Return whether the datastore has a position of the old generation. `verify` then watches that one."""
+        for name in self._former:
+            self._store = self._host.datastore(name, EVERYTHING)
+            if (record := record_in((yield from self._store.open()))) and record.contents < Contents.LOST:
+                return True
+        return False
 
     def _collect_log(self, name: str) -> Job[None]:
         entries, switched_us = EntryLog(self._host.disk(name)), self._map.switched_us

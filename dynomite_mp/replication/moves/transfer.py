@@ -21,9 +21,9 @@ from dynomite_mp.protocol.log.entries import CANCELLED, Entry, Position, Write, 
 from dynomite_mp.protocol.log.moves import Pull, Pulled
 from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.transaction_commands import words_in
-from dynomite_mp.replication.log.local_copy import EXPIRED, in_transactions
+from dynomite_mp.replication.log.local_copy import EXPIRED
 from dynomite_mp.replication.moves.ranges import Ranges
-from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_MOST, Pager
+from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_MOST, Pager, in_transactions
 
 PAGE_LIMITS: Final = {True: (256, 256 << 10), False: (PAGE_KEYS_MOST, PAGE_BYTES)}
 """Keys and bytes of a page, by whether the rate is limited. The replica's clients wait while it reads one."""

@@ -266,6 +266,13 @@ class Outage:
             machines = [one for one in map(self.world.machines.get, shard.members) if one.node]
             replicas = {one: one.node.replicas[shard.name] for one in machines}
             ids = {one: replica.copy.ballot.log_id for one, replica in replicas.items()}
+            for machine, replica in replicas.items():
+                record = _record_at(machine, shard)
+                if "FLUSHALL" in replica.trouble and record and 0 < record.log_id < ids[machine]:
+                    self.note("the operator empties the datastore of", machine.member)
+                    self.damage([machine], DAMAGES["empty_datastore"])
+                    self.switch_on([machine])
+                    return
             if len(set(ids.values()) - {0}) > 1 and any("cluster" in one.trouble for one in replicas.values()):
                 older = [one for one, own in ids.items() if 0 < own < max(ids.values())]
                 self.note("the operator empties", *(one.member for one in older))
@@ -404,9 +411,13 @@ def _order(choice):
     return Decide(choice.lost, choice.leader)
 
 
-def _is_whole(machine, shard):
+def _record_at(machine, shard):
     stored = unsealed(machine.store.keys.values.get(RESERVED + shard.name.encode()))
-    record = stored and Record(*stored)
+    return stored and Record(*stored)
+
+
+def _is_whole(machine, shard):
+    record = _record_at(machine, shard)
     is_filled = bool(record) and not record.origins.get(FILL, 0) % 2
     return is_filled and record.contents == Contents.EXACT and not record.dirty
 

@@ -333,3 +333,68 @@ def test_a_rename_survives_an_earlier_value_that_only_a_catch_up_delivers(has_co
         world.run(1.5)
     settled(world)
     assert stored(one, "k") == b"later"
+
+
+@pytest.mark.parametrize("restarts", [0, 1, 2], ids=["later epoch", "same epoch", "earlier epoch"])
+@pytest.mark.parametrize("limits", [None, SHORT_LOG], ids=["whole logs", "trimmed logs"])
+def test_a_rollback_that_only_an_unreachable_receiver_knows_of_leaves_all_equal(restarts, limits):
+    world, one, knowing, other = datacenters(3, limits=limits)
+    write(one, "SET gone v")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    restart = FAULTS["kill"](world, other)
+    for _ in range(restarts):
+        FAULTS["kill"](world, one)()
+        world.run(1.5)
+    write(one, "SET lost v", "DEL gone", "INCR before", "SET both earlier")
+    world.run(0.3)
+    one.kill()
+    heal = isolate(knowing)
+    one.store.keys, one.disks = keys, disks
+    restart()
+    one.start()
+    write(one, "SET both later", *["INCR after"] * 9)
+    assert world.run(5, lambda: stored(other, "after") == b"9")
+    heal()
+    world.run(5)
+    settled(world)
+    values = [stored(other, key) for key in ("lost", "gone", "before", "both", "after")]
+    assert values == [b"v", None, b"1", b"later", b"9"]
+
+
+@pytest.mark.parametrize("racks", [1, 3])
+@pytest.mark.parametrize("is_last_entry", [False, True])
+def test_a_rename_survives_if_the_shard_that_has_skipped_it_loses_its_log(racks, is_last_entry):
+    world = started(0, 1, 1, remote=[(racks, 1)])
+    one, *others = world.machines.values()
+    write(one, "SET {k}new new", "SET k old")
+    settled(world)
+    heal = partition(world, datacenter_of(world, others[0]), [one.member], is_one_way=True)
+    write(others[0], "SET {k}new concurrent")
+    write(one, "RENAME {k}new k")
+    world.run(0.2)
+    write(others[0], *["SET filler v"] * (not is_last_entry))
+    assert stored(others[0], "k") == b"old"
+    for machine in others:
+        machine.kill()
+        machine.disks = {}
+    heal()
+    for machine in others:
+        machine.start()
+    world.run(5)
+    settled(world)
+    assert stored(one, "k") == b"new"
+
+
+@pytest.mark.usefixtures("portable_values")
+def test_racks_that_first_meet_merge_values_that_are_too_large_for_restore(monkeypatch):
+    monkeypatch.setattr(store, "LARGEST_BYTES", 100)
+    world = World(0, 3)
+    for machine in world.machines.values():
+        for key in (b"both", machine.member.encode()):
+            machine.store.execute([b"RPUSH", key, machine.member.encode(), b"x" * 90], UNIX_START_US // 1000)
+    world.start()
+    keys = ("both", *world.machines)
+    assert world.run(20, lambda: all(stored(one, key) for one in world.machines.values() for key in keys))
+    settled(world)
+    assert stored(machine, "both") == [world.leader_of(world.shards[0]).member.encode(), b"x" * 90]

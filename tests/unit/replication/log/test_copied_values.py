@@ -2,10 +2,14 @@
 
 from unittest.mock import Mock
 
-from dynomite_mp.protocol.log.entries import entry_of
+from dynomite_mp.protocol.log.entries import Entry, entry_of
 from dynomite_mp.protocol.log.messages import RemoteValues
+from dynomite_mp.replication.datacenters.arrivals import wanted
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
-from dynomite_mp.replication.datacenters.marks import Mark, Marks
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.marks import Mark, Marks, note_marks
+from dynomite_mp.replication.datacenters.merger import WHOLE
+from dynomite_mp.replication.datacenters.origins import origin_of
 from dynomite_mp.replication.datacenters.window import KeyWindow
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import call, datacenters, settled
@@ -40,3 +44,33 @@ def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a
     waiting = Mock(wraps=KeyWindow(), items=[], marks=None, awaits_value=lambda number: number < 3)
     verdicts = [judge(page, Marks({writer: Mark(5, 1)}, wish=9), Marks(), one, own) for one in (KeyWindow(), waiting)]
     assert [(one.takes, one.publishes) for one in verdicts] == [(False, True), (True, True)]
+
+
+def test_a_value_that_lacks_a_skipped_write_replaces_nothing_and_only_the_asked_shard_answers():
+    own, source, third = (origin_of(place, 0, {}) for place in (1, 2, 3))
+    values = RemoteValues(0, 0, None, {own: 1, source: 9, third: 5}, {source: 7}, 0, {}, ())
+    page = Page(2, source, values, Mode.MERGES, {own: 1, source: 3, third: 5}, True, False, {})
+
+    def verdict(asked, *absent):
+        marks = {b"k": Marks({own: Mark(1, 1)})}
+        note_marks(Entry(1, 9, 0, [(0, 0, 0, None, [wanted(b"k", (asked, True, WHOLE), Lifetime())], 0)]), 9, marks)
+        found = judge(page, Marks.unpacked(marks[b"k"].packed), Marks(), KeyWindow(), own, absent)
+        return found.takes, found.publishes
+
+    assert [verdict(1), verdict(3), verdict(3, 3)] == [(False, True), (False, False), (False, True)]
+
+
+def test_a_mark_of_a_lost_origin_without_a_position_causes_no_endless_requests(monkeypatch):
+    world, one, other = datacenters()
+    (replica,) = other.node.replicas.values()
+    exchange = replica.role.exchange
+    lost = origin_of(exchange.shippers[0].remote.place, 77, {})
+
+    def look_up(_place, _seen, keys, _floor):
+        yield from ()
+        return {key: Marks({lost: Mark(5, 1)}) for key in keys}
+
+    monkeypatch.setattr(exchange.history, "look_up", look_up)
+    call(one, "SET", "k", "v")
+    settled(world)
+    assert not world.counts["log_merge_conflicts"]

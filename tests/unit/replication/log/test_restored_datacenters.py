@@ -7,6 +7,7 @@ import pytest
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters.catch_up import FILL
+from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.ports import Stored
 from tests.sim.log.moves import MovingWorld, described
 from tests.sim.log.runs import ask, partition
@@ -209,3 +210,40 @@ def test_an_empty_datacenter_that_has_served_gets_a_full_sync_of_keys_without_a_
     assert settle(world) == expected(old=b"v")
     (replica,) = second.node.replicas.values()
     assert replica.copy.origins[FILL] == 2
+
+
+@pytest.mark.parametrize("keeps_old_files", [False, True], ids=["empty data_dir", "older data_dir"])
+def test_nodes_that_have_lost_the_map_take_no_write_until_they_learn_it(keeps_old_files):
+    world, copies = changed((1, 1))
+    machines, first = stop(world, "dc1") + stop(world, "dc2"), next(iter(copies))
+    stored = first.stored
+    for machine in machines:
+        machine.disks, machine.stored = copies[machine][1] if keeps_old_files and machine in copies else {}, Stored()
+    start(machines)
+    world.run(3)
+    assert "nothing was executed" in ask(first, "SET", "changed0", "lost", level="DC_QUORUM").text
+    assert all("restore cluster-map.json" in one.trouble for one in first.node.replicas.values())
+    first.kill()
+    first.stored = stored
+    first.start()
+    assert settle(world) == expected(changed=b"new")
+
+
+def test_a_flush_while_the_old_writes_are_read_deletes_no_key_elsewhere(monkeypatch):
+    world, copies = changed((1, 1))
+    (restored,) = stop(world, "dc2")
+    heal = apart(world, [restored])
+    start([restored], copies, with_position=True)
+    world.run(3)
+    assert ask(restored, "SET", "{changed0}new", "v", level="DC_QUORUM") == b"OK"
+    assert ask(restored, "RENAME", "{changed0}new", "changed0", level="DC_QUORUM") == b"OK"
+    collect = OldWrites._collect_log
+
+    def flushing(writes, name):
+        for key in list(restored.store.keys.values):
+            restored.store.evict(key)
+        return collect(writes, name)
+
+    monkeypatch.setattr(OldWrites, "_collect_log", flushing)
+    heal()
+    assert settle(world).items() >= expected(changed=b"new").items()

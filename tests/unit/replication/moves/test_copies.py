@@ -43,7 +43,7 @@ def finish(world, count=KEYS):
 
 
 def test_a_large_value_resumes_after_a_lost_connection(monkeypatch, caplog):
-    monkeypatch.setattr("dynomite_mp.replication.log.local_copy.PUT_BYTES", 1000)  # the answer is several messages
+    monkeypatch.setattr("dynomite_mp.replication.pager.PUT_BYTES", 1000)  # the answer is several messages
     world = filled()
     assert runs.ask(world.members[0], "SET", "large", "x" * LARGE_BYTES, level="DC_QUORUM") == b"OK"
     assert world.run(10, world.is_settled)

@@ -2,7 +2,10 @@
 
 import pytest
 
+from dynomite_mp.datastore.redis import store
 from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.replication.moves import last_copies
+from dynomite_mp.replication.moves.merging import Sender
 from dynomite_mp.replication.moves.status import status_of
 from tests.sim.log import runs
 from tests.sim.log.move_runs import FAULTS
@@ -84,3 +87,40 @@ def test_declaring_the_only_new_owner_lost_deletes_no_key():
     world.run(10)
     assert keys_at(old) == KEYS
     assert status_of(old.mover)["returning_keys"] == [old.address]
+
+
+def test_values_that_are_too_large_for_restore_return_to_a_shard_that_has_forgotten_its_writes(monkeypatch):
+    monkeypatch.setattr(store, "plain_value", lambda dump, **_: dump)  # the simulator's DUMP is no RDB
+    monkeypatch.setattr(store, "LARGEST_BYTES", 5)
+    world, _, new = switching(remove=["n0:1"])
+    start = FAULTS["new_machine"](world, new)
+    world.run(1)
+    start()
+    with monkeypatch.context() as slow:
+        slow.setattr(Sender, "send", lambda *_: None)
+        world.run(6)
+        assert runs.ask(new, "SET", "k0", "later", level="DC_QUORUM") == b"OK"
+        assert runs.ask(new, "SET", "k1", "later", level="DC_QUORUM") == b"OK"
+        (replica,) = new.node.replicas.values()
+        replica.copy.log.trim(replica.copy.log.last, 0, 1 << 30)
+    accept_loss(world)
+    assert values_of(world) == dict.fromkeys(KEYS, b"7") | {b"k0": b"later", b"k1": b"later"}
+
+
+def test_a_former_owner_that_is_flushed_while_it_reads_sends_no_deletions(monkeypatch):
+    world, old, new = switching()
+    fitting, pages = last_copies.fitting, []
+
+    def flushing(*arguments):
+        for key in list(old.store.keys.values):
+            old.store.evict(key)
+        return fitting(*arguments)
+
+    monkeypatch.setattr(last_copies, "fitting", flushing)
+    monkeypatch.setattr(Sender, "take", lambda _, page: pages.append(page))
+    start = FAULTS["new_machine"](world, new)
+    world.run(1)
+    start()
+    assert world.run(10, lambda: not keys_at(old))
+    world.run(2)
+    assert pages == []

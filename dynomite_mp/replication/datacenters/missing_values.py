@@ -1,0 +1,51 @@
+"""The keys whose values lack a write that the shard's positions claim, until the whole value arrives.
+
+A shard skips a write that it cannot repeat, such as RENAME, and asks for its result. That request is in the log, but
+the positions are in the datastore's record, which can outlive the log. So the record lists these keys too. A leader
+whose log no longer shows a request repeats it before it sends any value.
+
+As in a key's marks, a whole value or a write of the shard's own clients ends the wait. So does a merged overwrite.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, OVERWRITE, WANTED, Entry, unpack
+
+STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
+ROW_BYTES: Final = 16
+UNLOGGED: Final = 0
+
+
+class MissingValues:
+    def __init__(self, stored: Mapping[bytes, tuple[int, int]] | None = None) -> None:
+        self.keys = dict(stored or {})
+        """The place that is asked, and the entry of the request. The oldest comes first."""
+        self._size_bytes = sum(ROW_BYTES + len(key) for key in self.keys)
+
+    def add(self, key: bytes, place: int, seq: int = UNLOGGED) -> None:
+        self.remove((key,))
+        self.keys[key] = place, seq
+        self._size_bytes += ROW_BYTES + len(key)
+        while self._size_bytes > STORED_BYTES_MOST:
+            self.remove((next(iter(self.keys)),))
+
+    def remove(self, keys: Iterable[bytes]) -> None:
+        for key in keys if self.keys else ():
+            if self.keys.pop(key, None):
+                self._size_bytes -= ROW_BYTES + len(key)
+
+    def note(self, entry: Entry) -> None:
+        """Requests are in an entry's last operation, which has no origin."""
+        if not (self.keys or (entry.operations and not entry.operations[-1][0])):
+            return
+        for _, _, _, _, writes, source in entry.operations:
+            for kind, _, keys, _, content, _ in writes:
+                if kind == WANTED and (wish := unpack(content))[1]:
+                    self.add(keys[0], wish[0], entry.seq)
+                elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT)):
+                    self.remove(keys)
+
+    def to_repeat(self, known_after: int, last: int, dirty: Collection[bytes]) -> dict[bytes, int]:
+        """Return the place of each request that the log does not show, or that a restated value would hide."""
+        return {key: place for key, (place, seq) in self.keys.items() if key in dirty or not known_after < seq <= last}
