@@ -107,7 +107,7 @@ class LogNode:
 
     def on_link(self, member: str, is_linked: bool, *, has_ended: bool = False) -> None:
         if member in self.peers.all:
-            self.peers.note_link(member, is_linked, has_ended)
+            self.peers.note_link(member, is_linked, has_ended, self._env.now_ms)
             self._has_changed = self._env.has_update = True
 
     def on_datastore(self, shard: Shard, is_connected: bool) -> None:

@@ -3,6 +3,9 @@
 Two nodes that cannot reach each other exchange their frames through a third node that reaches both. So the rest of the
 log sees a partial or one-way partition as no partition at all.
 
+A link that breaks again and again counts as down for a while (flap damping). It may carry heartbeats and votes but no
+entries. Its node would then win every election, because it alone has those entries, and would never commit them.
+
 Each heartbeat bounds the difference between its sender's wall clock and this node's monotonic clock from both sides.
 A delay only widens these bounds, so it never makes a right clock look wrong.
 """
@@ -19,6 +22,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import datacenter_of
 
 CLOCK_SAMPLES: Final = 8
+FLAPS, FLAPS_WITHIN_MS, DAMPED_SILENCES = 3, 2000, 2
 REMOTE_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
 
 
@@ -34,6 +38,8 @@ class Peer:
     heard_directly_ms: float = -math.inf
     busy_until_ms: float = -math.inf
     """It has said that it may be silent until then."""
+    breaks_ms: deque[float] = field(default_factory=lambda: deque(maxlen=FLAPS))
+    """When the link has last broken, since that node started."""
     hears: Sequence[str] = ()
     hears_directly: Sequence[str] = ()
     statuses: dict[str, Status] = field(default_factory=dict)
@@ -50,6 +56,11 @@ class Peer:
     lowest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
     highest_us: deque[int] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES))
 
+    def is_flapping(self, now_ms: float) -> bool:
+        breaks_ms = self.breaks_ms
+        are_frequent = len(breaks_ms) == FLAPS and breaks_ms[-1] < breaks_ms[0] + FLAPS_WITHIN_MS
+        return are_frequent and now_ms < breaks_ms[-1] + DAMPED_SILENCES * self.silence_ms
+
 
 class Peers:
     def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
@@ -65,10 +76,12 @@ class Peers:
         self.hears: tuple[str, ...] = ()
         self.hears_directly: tuple[str, ...] = ()
 
-    def note_link(self, member: str, is_linked: bool, has_ended: bool) -> None:
+    def note_link(self, member: str, is_linked: bool, has_ended: bool, now_ms: float) -> None:
         peer = self.all[member]
         if peer.is_linked and not is_linked:
             peer.heard_ms = peer.heard_directly_ms = peer.busy_until_ms = -math.inf
+            if not peer.is_remote:  # only nodes of one datacenter elect each other
+                peer.breaks_ms.append(now_ms)
         peer.is_linked, peer.has_ended = is_linked, has_ended
 
     def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> bool:
@@ -85,6 +98,8 @@ class Peers:
         peer = self.all[member]
         if heartbeat.boot == peer.newest[0] and heartbeat.sent_us < peer.newest[1]:
             return False  # it was overtaken on another route
+        if heartbeat.boot != peer.newest[0]:
+            peer.breaks_ms.clear()
         peer.newest = heartbeat.boot, heartbeat.sent_us
         peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
         peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
@@ -120,6 +135,7 @@ class Peers:
             member
             for member, peer in self.all.items()
             if peer.is_linked and now_ms < max(peer.heard_directly_ms, peer.busy_until_ms) + peer.silence_ms
+            if not peer.is_flapping(now_ms)
         )
         routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
         self.routes = {member: route for member, route in routes.items() if route}

@@ -59,6 +59,7 @@ class World:
         self.limits = limits or Limits()
         self.counts = Counter()
         self.cut = set()  # (sender, target)
+        self.resetting = set()  # members whose connections are reset by each frame of more than one packet
         self._events = []
         self._order = itertools.count()
         self.delay_us = delay_ms * 1000
@@ -207,6 +208,7 @@ class Machine:
         self._connections = {}
         self._life = 0
         self._in_backoff = set()
+        self._reset = set()
         self.allowed = {}
         self.readable = {}
         self.askers = set()
@@ -412,11 +414,19 @@ class Machine:
 
     def send(self, member, frame):
         target = self.world.machines[member]
-        if self.node.peers.all[member].is_linked:
+        if self.node.peers.all[member].is_linked and member not in self._reset:
+            if len(frame) > PACKET_BYTES and self.member in self.world.resetting:
+                self._reset.add(member)
+                self.world.at(100, self._notice_reset, target)
+                return
             event = target.happen, target._life, lambda: target.node.on_frame(frame)
             self.world.carry(self.member, member, *event, size_bytes=len(frame))
 
     send_now = send
+
+    def _notice_reset(self, other):
+        self._reset.discard(other.member)
+        self.lose_link(other)
 
     def reconnect(self, member):
         if member in self._in_backoff:

@@ -352,3 +352,15 @@ def test_an_internal_error_in_a_transaction_is_reported_and_the_shard_goes_on(wo
     assert "an internal error has ended a transaction" in caplog.text
     assert timed(other, "INCR", "n")[0] == 2
     assert timed(other, "INCR", "n")[1] < 0.1 and all(replica_of(one).role for one in world.machines.values())
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_leader_whose_links_break_at_every_entry_is_not_elected_again_and_again(seed):
+    world = started(seed)
+    leader, follower, _ = leader_first(world)
+    world.resetting.add(leader.member)
+    assert [ask(follower, "APPEND", "k", "v" * 3000, **QUORUM) for _ in range(3)] == [3000, 6000, 9000]
+    assert world.counts["log_elections"] <= 8
+    world.resetting.clear()
+    settle(world)
+    assert differences(world) == []
