@@ -35,3 +35,7 @@ def test_a_mutant_without_one_rule_of_recovery_is_caught(name):
         runs = ((seed, problems_of(seed, faults)) for seed in range(MUTANT_SEEDS))
         caught = next((seed for seed, problems in runs if problems and not problems[0].startswith("Traceback")), None)
     assert caught is not None and not problems_of(caught, faults)
+
+
+def test_a_majority_that_was_declared_lost_returns_with_old_disks_after_a_partition():
+    assert not problems_of(2463)

@@ -184,7 +184,11 @@ def _poison(run, machines):
 
 
 def _lost_for_good(run, machines):
-    """The operator declares them lost. They return as new machines, or against the rules with their old disks."""
+    """The operator declares them lost. They return as new machines, or against the rules with their old disks.
+
+    A majority on old disks cannot tell that decision from a power failure until it meets a survivor. So the operator
+    starts old disks that form a majority only when the other faults have ended.
+    """
     for machine in machines:
         run.switch_off(machine)
     run.world.run(1)
@@ -194,12 +198,22 @@ def _lost_for_good(run, machines):
         for machine in others:
             run.order(machine, lambda replica: replica.decide([one.member for one in machines]))
 
+    def start(machine):
+        run.switch_on(machine)
+        run.world.run(1)  # until it has met the others, it may take writes that the operator has given up
+
     def end():
+        old = set()
         for machine in machines:
             if run.rng.random() < 0.7:
                 run.damage(machine, _new_disk)
-            run.switch_on(machine)
-            run.world.run(1)  # until it has met the others, it may take writes that the operator has given up
+            else:
+                old.add(machine.member)
+            is_majority = any(len(old.intersection(one.members)) >= one.majority for one in run.world.shards)
+            if others and is_majority and machine.member in old:
+                run.last_steps.append(lambda machine=machine: start(machine))
+            else:
+                start(machine)
 
     return end
 
@@ -231,7 +245,7 @@ class Disaster:
         self.is_slow = rng.random() < 0.15
         self.events, self.problems = [f"{racks}x{nodes_per_rack} {self.level} {log_bytes=} {self.is_slow=}"], []
         self.copies = {machine: [] for machine in self.world.machines.values()}
-        self.declared = []
+        self.declared, self.last_steps = [], []
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = False
         self._kept_counts, self._stops = Counter(), Counter()
 
@@ -326,6 +340,9 @@ class Disaster:
             world.run(rng.choice((0.0, 0.05, 0.7, 2.5)))
             self.note("end of", name)
             end()
+        while self.last_steps:
+            world.run(1)  # the machines that have returned meet the survivors
+            self.last_steps.pop(0)()
         world.run(rng.choice((0.07, 0.1, 0.13, 0.3, 1.0)))
 
     def _operate(self):
