@@ -4,6 +4,7 @@
     a torn or zeroed tail                       cut it off                     cut it off
     damage within the newest file               cut from the damage on         refuse to start
     a torn or damaged earlier file of commands  the same, and the later files  refuse to start
+    a file was shortened while it was in use    cut all files of commands      refuse to start
     damage in the base file or in the manifest  move all files away            refuse to start
     an unreadable sector                        move all files away            refuse to start
 
@@ -14,6 +15,10 @@ A rewrite begins a new file before the earlier one is synced, so a power failure
 loses whole transactions, it looks intact. So ENDS has the size of each file that the server has closed. After a power
 failure, a closed file without a size counts as torn. The later files then have only writes that were not yet synced.
 Earlier releases do not update ENDS, so a node deletes it if one of them has run last.
+
+A file that is shortened under the running server also looks intact, because the server appends behind the gap. But the
+server counts the bytes that it has written. If the files have fewer, an empty file with the prefix GAP marks them until
+a rewrite has replaced them. It is empty so that it fits on a full disk.
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -40,6 +45,7 @@ FOLDER: Final = "appendonlydir"
 SINGLE_FILE: Final = "appendonly.aof"  # before Redis 7
 MANIFEST: Final = "appendonly.aof.manifest"
 ENDS: Final = "ends.json"
+GAP: Final = "gap-in-"
 NAME: Final = re.compile(r"appendonly\.aof\.(\d+)\.(base|incr)\.(rdb|aof)")
 MANIFEST_LINE: Final = re.compile(r"file (\S+) seq (\d+) type ([bih])( (start|end)offset -?\d+)*")
 REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
@@ -60,11 +66,16 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> N
             raise Damaged(f"{unreadable} has an unreadable sector")
         ends, is_current = _noted_ends(directory / FOLDER)
         needs_ends = has_replicas and is_current is False and not syncs_each
+        if (gap := next((path for path in files if _gap_mark(path).exists()), None)) and not has_replicas:
+            raise StoreError(
+                f"{gap} was shortened while the datastore ran, and no other node has its keys",
+                f"restore a backup, or give up the missing writes with: rm {_gap_mark(gap)}",
+            )
         while True:
             newest = files.pop(0)  # of those that stay
-            end, is_damaged = _scan(newest, has_replicas)
+            end, is_damaged = (0, True) if newest == gap else _scan(newest, has_replicas)
             is_short = end < ends[newest.name] if newest.name in ends else needs_ends and ".incr." in newest.name
-            if not files or is_short or end < newest.stat().st_size:
+            if not files or newest == gap or is_short or end < newest.stat().st_size:
                 break
         if files and not (has_replicas and ".incr." in newest.name):
             raise Damaged(f"{newest} is damaged")
@@ -86,6 +97,28 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> N
         _cut(newest, end, directory.parent, "is damaged" if is_damaged else "")
     if files or is_current is False:
         forget_ends(directory)
+    if gap:
+        _gap_mark(gap).unlink()
+
+
+def files_in_use(directory: Path) -> list[Path]:
+    """Return the files of a running server, oldest first. Raise OSError or Damaged."""
+    if (directory / SINGLE_FILE).exists():
+        return [directory / SINGLE_FILE]
+    listed = _listed(directory / FOLDER / MANIFEST)
+    return [directory / FOLDER / name for name in sorted(listed, key=listed.__getitem__)]
+
+
+def note_gap(files: list[Path]) -> None:
+    """Keep `check` from loading the commands in these files. The single file of Redis 6 gets no mark, because a
+    rewrite does not change its name. Raise OSError."""
+    if first := next((path for path in files if ".incr." in path.name), None):
+        _gap_mark(first).touch()
+        sync_directory(first.parent)
+
+
+def _gap_mark(path: Path) -> Path:
+    return path.with_name(GAP + path.name)
 
 
 def forget_ends(directory: Path) -> None:
@@ -109,12 +142,17 @@ def note_ends(directory: Path) -> None:
 
 
 def _noted_ends(folder: Path) -> tuple[dict[str, int], bool | None]:
-    """Return the stored sizes, and whether their page cache still exists. None: nothing readable is stored."""
+    """Return the stored sizes, and whether their page cache still exists. None: nothing is stored.
+
+    A damaged file cannot rule out a power failure.
+    """
     try:
         fields = checked_files.read(folder / ENDS)
         return fields["ends"], not page_cache.has_ended(fields["page_cache"].encode(), folder)
-    except (FileNotFoundError, ValueError, KeyError):
+    except FileNotFoundError:
         return {}, None
+    except (ValueError, KeyError):
+        return {}, False
 
 
 def _synced_size(path: Path) -> int:

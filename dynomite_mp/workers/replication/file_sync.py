@@ -21,6 +21,7 @@ from dynomite_mp import page_cache
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.datastore import append_only
+from dynomite_mp.datastore.gap_watch import GapWatch
 from dynomite_mp.ipc.bulletin import UNSYNCED
 from dynomite_mp.workers.base import WorkerContext
 
@@ -36,19 +37,22 @@ def file_sync_of(context: WorkerContext) -> "FileSync | None":
     has_log = is_ours and context.config.datastore_persistence is not DatastorePersistence.NONE
     files = context.dialect.log_files
     pause_s = context.config.datastore_sync_ms / 2000 or PAUSE_S
-    return FileSync(context.data_dir, files, pause_s) if has_log and files else None
+    socket_path = context.datastore.address.path if context.datastore else None
+    return FileSync(context.data_dir, files, pause_s, socket_path=socket_path) if has_log and files else None
 
 
 class FileSync:
     """Periodically syncs the files that match the patterns `files` in `folder` of the data directory."""
 
     def __init__(
-        self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S, folder: str = "datastore"
-    ) -> None:
+        self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S, folder: str = "datastore",
+        socket_path: str | None = None,
+    ) -> None:  # fmt: skip
         self._pause_s = pause_s
         self._directory = data_dir / folder
         self._files = files
-        self._trouble = self._ends_trouble = self.alert = ""
+        self._gaps = GapWatch(self._directory, socket_path) if socket_path else None
+        self._trouble = self._ends_trouble = self._gaps_trouble = self.alert = ""
         self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
         self._mark = data_dir / MARK
         self._noting = threading.Lock()  # `end` may run beside the last `sync`
@@ -65,6 +69,7 @@ class FileSync:
     def end(self) -> None:
         """Remove the mark at a clean shutdown, when the datastore syncs its file itself."""
         self._note_ends()
+        self._look_for_gap()
         self._mark.unlink(missing_ok=True)
 
     async def run(self) -> None:
@@ -92,7 +97,22 @@ class FileSync:
                 pass
             except OSError as problem:
                 trouble = f"{path}: {problem.strerror}"
+        if self._synced != before:
+            self._look_for_gap()
         return trouble
+
+    def _look_for_gap(self) -> None:
+        """Lost bytes stay missing, so the next call makes up for one that fails."""
+        before, self._gaps_trouble = self._gaps_trouble, ""
+        try:
+            if self._gaps is not None:
+                self._gaps.compare()
+        except (FileNotFoundError, ConnectionError, TimeoutError, BlockingIOError) as problem:
+            log.debug("the datastore is down, busy or replacing its append-only files: %s", problem)
+        except (OSError, append_only.Damaged) as problem:
+            self._gaps_trouble = str(problem)
+            if self._gaps_trouble != before:
+                log.error("the append-only files cannot be checked for lost bytes: %s", problem)
 
     def _note_ends(self) -> None:
         """A failure raises no alert, because the next call tries again."""

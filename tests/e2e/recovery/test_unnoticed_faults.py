@@ -246,3 +246,11 @@ def test_a_node_starts_on_a_full_disk_and_full_disks_are_named(tmp_path):
         for disk in disks.values():
             disk.clear()
         wait_for(lambda: stored(victim, "GET", "n") == b"1", 30, "it to catch up")
+
+
+def test_an_append_only_file_that_is_shortened_under_its_server_is_rewritten(nodes):
+    node = nodes.start()
+    assert node.call("SET", "before", 1) == b"OK"
+    os.truncate(shortened := damage.append_only_files(node)[-1], 0)
+    wait_for(lambda: node.call("INCR", "after") and not shortened.exists(), 60, "the rewrite")
+    assert node.restart().call("EXISTS", "before", "after") == 2

@@ -82,7 +82,7 @@ def test_an_earlier_file_is_cut_together_with_the_later_one_if_replicas_have_the
 @pytest.mark.parametrize(
     ("events", "is_cut"),
     [("", False), ("sync reboot", False), ("lose reboot", True), ("sync lose", True), ("reboot each", False),
-     ("rollback reboot", False)],
+     ("rollback reboot", False), ("sync lose damage", True)],
 )  # fmt: skip
 def test_a_later_file_is_loaded_only_if_the_earlier_one_is_complete(folder, tmp_path, monkeypatch, events, is_cut):
     (boot := tmp_path / "boot_id").write_text("first")
@@ -94,6 +94,8 @@ def test_a_later_file_is_loaded_only_if_the_earlier_one_is_complete(folder, tmp_
         sync()
     if "lose" in events:
         (folder / FIRST).write_bytes(WHOLE)
+    for path in folder.glob("ends.json*") if "damage" in events else ():
+        path.write_bytes(bytes(8))
     if "reboot" in events:
         boot.write_text("second")
     identity.NodeIdentity.next(tmp_path)
@@ -115,6 +117,15 @@ def test_a_base_file_of_commands_that_has_lost_its_end_is_moved_away(folder):
     base.write_bytes(WHOLE)
     append_only.check(folder.parent, has_replicas=True)
     assert kept(folder) and not folder.exists()
+
+
+def test_a_file_with_a_gap_is_not_loaded(folder):
+    append_only.note_gap(append_only.files_in_use(folder.parent))
+    with pytest.raises(StoreError, match="was shortened"):
+        append_only.check(folder.parent, has_replicas=False)
+    append_only.check(folder.parent, has_replicas=True)
+    assert not (folder / FIRST).read_bytes() and kept(folder)[0].read_bytes() == WHOLE + TRANSACTION
+    append_only.check(folder.parent, has_replicas=False)
 
 
 def with_manifest(text):
