@@ -240,6 +240,8 @@ class Loader:
                     rehearsal.delete(database, page)
                 existing += len(page)
                 self.progress.advance(len(page))
+        if rehearsal.tally.written and not (options.replaces and existing):
+            rehearsal.check_room()
         there, new = f"{existing:,} keys of {self.target.cluster}", f"{rehearsal.tally.written:,}"
         is_empty = not (rehearsal.tally.written or rehearsal.tally.failed.count)
         if existing and is_empty and options.replaces:

@@ -6,6 +6,7 @@ requests that change no key:
     UNLINK of names that do not exist      the user may delete, and every shard has its quorum
     the same under each rule of `homes`    the home datacenter of the keys can be reached
     RESTORE of an invalid payload          the user may write that key; the rights are checked before the payload
+    the same in every shard                no datastore is full
     a value that has expired already       the datastore takes that kind of value; it is sent under a scratch name
     a library that registers no function   its code runs, and no other library has one of its functions
 """
@@ -86,6 +87,19 @@ class Rehearsal:
                     "raise datastore_maxmemory_bytes or memcached_memory_bytes, or add nodes",
                 )
 
+    def check_room(self) -> None:
+        """Refuse a cluster with a shard that is full now. That matters if the transfer deletes nothing first."""
+        probes: list[Words] = [("RESTORE", name, 0, "no payload") for name in self._names_in_all_shards(b"")]
+        if any(why.startswith("OOM") for why in self._denied([("SELECT", 0), *probes], or_full=True)):
+            raise BackupError(
+                "a datastore of the cluster is full, and refuses writes",
+                "delete keys, raise its memory limit, or add nodes",
+            )
+
+    def _names_in_all_shards(self, prefix: bytes) -> list[bytes]:
+        count = PROBES_PER_NODE * len(self._target.cluster.neighbours())
+        return [b"%b%b:%d" % (prefix, self._scratch, number) for number in range(count)]
+
     def _objection(self, entry: RdbEntry) -> str:
         try:
             values.decoded(entry.dump)
@@ -114,8 +128,7 @@ class Rehearsal:
 
     def _tried_deleting(self, database: int, prefix: bytes) -> str:
         """Delete enough scratch names to reach every shard. Raise BackupError if one stays unavailable."""
-        count = PROBES_PER_NODE * len(self._target.cluster.neighbours())
-        return self._tried([RdbEntry(database, b"%b%b:%d" % (prefix, self._scratch, n), b"") for n in range(count)])
+        return self._tried([RdbEntry(database, name, b"") for name in self._names_in_all_shards(prefix)])
 
     def _tried(self, batch: Batch) -> str:
         """Write entries in the usual way, without counting them. Return the first refusal, or ""."""

@@ -43,6 +43,17 @@ cluster_options = together(
 )  # fmt: skip
 
 
+def refuse_repeated_options(command: click.Command, parent: click.Context, words: list[str]) -> None:
+    """Raise UsageError if an option with one value is repeated, because click would silently use only the last."""
+    context = click.Context(command, parent, command.name, resilient_parsing=True)
+    _, rest, given = command.make_parser(context).parse_args(list(words))
+    for option in given:
+        if isinstance(option, click.Option) and not (option.multiple or option.is_flag) and given.count(option) > 1:
+            raise click.UsageError(f"{option.opts[0]} can be given only once", context)
+    if rest and isinstance(command, click.Group) and (inner := command.get_command(context, rest[0])):
+        refuse_repeated_options(inner, context, rest[1:])
+
+
 def load(conf: str | None) -> "Config":
     """The configuration; an error in it ends the command."""
     from dynomite_mp.supervisor.boot import BootError, StartOptions, read_config

@@ -17,7 +17,16 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from dynomite_mp import __version__
-from dynomite_mp.cli.console import CONF, cluster_options, complain, conf_option, fail, load, look
+from dynomite_mp.cli.console import (
+    CONF,
+    cluster_options,
+    complain,
+    conf_option,
+    fail,
+    load,
+    look,
+    refuse_repeated_options,
+)
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.node.lock import LOCK_NAME, holder
@@ -39,6 +48,17 @@ class Commands(click.Group):
         "backup", "cluster", "events", "export", "health", "home", "import", "init", "kubernetes", "recover", "repair",
         "restore", "tokens", "topology",
     )  # fmt: skip
+
+    with_single_options = "backup", "export", "home", "import", "recover", "repair", "restore", "topology"
+    """Their options select clusters, nodes or keys. Elsewhere, a later option overrides an earlier one."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, rest = super().resolve_command(ctx, args)
+        if command is not None and name in self.with_single_options and not ctx.resilient_parsing:
+            refuse_repeated_options(command, ctx, rest)
+        return name, command, rest
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.elsewhere])

@@ -210,6 +210,8 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
         if origin:
             place = open_location(origin[0])
             name = origin[1] if origin[1:] else None
+            if name is None and file.rstrip("/") in place.folders():
+                raise BackupError(f"{file} is the name of a backup, so FILE is missing", "add the file to write")
             manifest = catalog.choose(place, name, options["at"], allows_stale=options["allow_stale"])
         else:
             place = Directory(

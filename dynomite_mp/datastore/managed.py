@@ -177,6 +177,15 @@ def check_engine(directory: Path, engine: str) -> None:
         )
 
 
+def check_no_stored_keys(directory: Path) -> None:
+    """Refuse memcached beside another server's files, for the same reason as `check_engine`."""
+    if (record := read_record(directory)) and record.persistence != "none":
+        raise StoreError(
+            f"data_store is memcached, but the data in {directory} was written by {record.name}",
+            "set `data_store: 0`, or give the node an empty data_dir",
+        )
+
+
 def prepare_memcached(
     *, data_dir: Path, runtime_dir: Path, memory_bytes: int, threads: int, environ: Mapping[str, str] = os.environ
 ) -> ManagedStore:

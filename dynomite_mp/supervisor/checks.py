@@ -40,6 +40,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
         node_key(config)
     if config.datastore is None:
         if config.data_store is DataStore.MEMCACHE:
+            managed.check_no_stored_keys(managed.directory_of(data_dir))
             managed.find_memcached(environ)
         elif config.is_on_disk:
             managed.find_workbench(NodePaths.of(config).data_dir, config.datastore_engine.value, environ)

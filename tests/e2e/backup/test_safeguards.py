@@ -288,6 +288,14 @@ def test_keys_that_do_not_fit_are_found_before_any_is_deleted(world, nodes, tmp_
     assert small.call("KEYS", "*") == [b"own"] and world.other.call("DBSIZE") == 2
 
 
+def test_a_merge_into_a_full_datastore_fails_its_dry_run(world, nodes):
+    full = nodes.start(datastore_maxmemory_bytes=4 << 20)
+    assert full.call("SETRANGE", "own", 8 << 20, "x") > 0
+    words = "restore", world.folder / "backups", "--dry-run", *at(full)
+    assert "is full" in fails(*words, "--merge")
+    succeeds(*words, "--replace")
+
+
 def at_a_terminal(world, line, answer):
     ours, theirs = pty.openpty()
     words = [sys.executable, *PRODUCT, *line.format(**world.words).split()]

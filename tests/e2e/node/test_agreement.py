@@ -63,6 +63,7 @@ def test_of_two_nodes_the_one_that_keeps_its_data_store_goes_on(nodes):
     for node in made:
         wait_for(lambda node=node: read_stored(node.directory / "data").data_store, 30, "the record of the keys")
     wrong.conf["data_store"] = "memcache"
+    (wrong.directory / "data/datastore/written-by.json").unlink()  # otherwise it refuses to start
     wrong.restart()
     wrong.logged("this node serves no keys", 30)
     right.logged("data_store is 'memcache' there", 30)

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from dynomite_mp.config.reading import ConfigError, build
+from dynomite_mp.datastore import managed
 from dynomite_mp.enums import Role
 from dynomite_mp.errors import DynomiteError, StoreError, TopologyError
 from dynomite_mp.ipc.wiring import expand, size_keys
@@ -36,6 +37,14 @@ def test_no_datastore_on_this_machine(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.setattr("dynomite_mp.datastore.managed.bundled_binary", lambda: None)
     with pytest.raises(StoreError, match="no datastore server was found"):
         check(build({**NODE, "data_dir": str(tmp_path)}), {"PATH": str(tmp_path)})
+
+
+@pytest.mark.parametrize(("server", "persistence"), [("redis", "aof_everysec"), ("lmdb", "journal")])
+def test_memcached_does_not_hide_the_keys_of_another_server(tmp_path: Path, server: str, persistence: str) -> None:
+    (directory := managed.directory_of(tmp_path)).mkdir()
+    managed.write_record(directory, managed.StoreRecord(server, (7, 0, 0), persistence))
+    with pytest.raises(StoreError, match=f"was written by {server}"):
+        check(build({**NODE, "data_dir": str(tmp_path), "data_store": "1"}))
 
 
 def test_a_variable_is_no_host() -> None:
