@@ -254,6 +254,11 @@ _LATER: tuple[Row, ...] = (
         "upgrade them first",
     ),
     (
+        "foreign_databases",
+        "-ERR dynomite-mp: another node has fewer databases, so this flush could delete another application's keys; "
+        "give all nodes the same databases:",
+    ),
+    (
         "few_databases",
         "-ERR dynomite-mp: the datastore has fewer databases than the node offers; set databases: to as many as it has",
     ),

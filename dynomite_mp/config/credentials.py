@@ -9,6 +9,7 @@ built, because loading a certificate into a context that is in use can leave it 
 
 import contextlib
 import ipaddress
+import logging
 import os
 import ssl
 import time
@@ -167,7 +168,8 @@ def _check_without_ca_file(before: TlsFiles, after: TlsFiles) -> None:
     old, new = (x509.load_pem_x509_certificates(files.chain) for files in (before, after))
     intermediates = {one.subject for one in old[1:] if one.subject != one.issuer}
     is_cut = new[-1].issuer in intermediates or (intermediates and len(new) == 1 and new[0].subject != new[0].issuer)
-    if is_cut or not _handshake_error(before, b"", is_server=True):
+    has_other_ca = old[0].subject != old[0].issuer and {one.issuer for one in old}.isdisjoint(one.issuer for one in new)
+    if is_cut or has_other_ca or not _handshake_error(before, b"", is_server=True):
         raise ConfigError(
             f"{after.expiries[0].setting}: the new chain lacks an intermediate certificate, or has an unknown CA",
             "append its intermediate certificates to its file; if clients trust its issuer, add that to tls_ca_file",
@@ -255,8 +257,18 @@ def datastore_paths(config: Config) -> dict[str, str | None]:
 
 
 def node_files(config: Config, *, with_key: bool) -> TlsFiles:
-    """Return the shared certificate and CA, for a command that connects to a node."""
-    return _read_files(config, "", "", with_key=with_key)
+    """Return the shared certificate and CA, for a command that connects to a node.
+
+    A running node keeps its old certificate if the new file cannot be used. The CA alone then verifies that node.
+    """
+    try:
+        return _read_files(config, "", "", with_key=with_key)
+    except ConfigError as problem:
+        if config.tls_ca_file is None:
+            raise
+        files = _read_files(replace(config, tls_cert_file=None, tls_key_file=None), "", "")
+        logging.getLogger(__name__).warning("connecting without the node's certificate: %s", problem)
+        return files
 
 
 def _server_files(config: Config) -> TlsFiles:

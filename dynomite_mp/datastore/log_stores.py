@@ -3,10 +3,11 @@
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Commands, Datastore, StoreOptions
+from dynomite_mp.datastore.interface import Commands, Datastore, Job, StoreOptions
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import MemcacheCommands
+from dynomite_mp.datastore.redis.existing_databases import first_missing
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.writes import RedisCommands
 from dynomite_mp.enums import DataStore
@@ -24,11 +25,14 @@ class LogStore(NamedTuple):
     """The replies to Commands.forget for one shard."""
     statistics: bytes
     """The request whose reply has the number and the size of the keys."""
+    missing_database: Callable[[int], Job[int]] | None = None
+    """Finds the first of so many databases that the datastore lacks, or 0. None: this kind has no databases."""
 
 
 LOG_STORES: Final[Mapping[DataStore, LogStore]] = {
     DataStore.REDIS: LogStore(
-        RedisCommands(), RedisStore, COMMANDS.index(COMMAND_BY_NAME["dyno:await"]) + 1, 1, request(b"INFO")
+        RedisCommands(), RedisStore, COMMANDS.index(COMMAND_BY_NAME["dyno:await"]) + 1, 1, request(b"INFO"),
+        first_missing,
     ),
     DataStore.MEMCACHE: LogStore(MemcacheCommands(), MemcacheStore, 0, ITEMS_PER_SHARD, b"stats\r\n"),
-}
+}  # fmt: skip

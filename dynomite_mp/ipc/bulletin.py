@@ -218,6 +218,8 @@ class Bulletin:
     """Why the node replicates by fan-out, if it does."""
     server_names: tuple[str, ...] = ()
     """The host names that connected TLS clients have asked for."""
+    client_issuers: tuple[str, ...] = ()
+    """The fingerprints of the CAs of connected clients' certificates."""
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
@@ -238,7 +240,7 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
     keys = ["fanout", "alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS]
-    keys += ["server_names"] if bulletin.server_names else []
+    keys += [key for key in ("server_names", "client_issuers") if getattr(bulletin, key)]
     document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
@@ -271,6 +273,7 @@ def decode(value: bytes) -> Bulletin:
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
         fanout=tuple(text for text, *_ in document.get("fanout", ())),
+        client_issuers=tuple(text for text, *_ in document.get("client_issuers", ())),
         server_names=tuple(text for text, *_ in document.get("server_names", ())),
         **{key: _rows(kind, document.get(key, ())) for key, kind in LOG_ROWS.items()},
     )
@@ -331,6 +334,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
         fanout=tuple(text for bulletin in bulletins for text in bulletin.fanout),
+        client_issuers=tuple(one for bulletin in bulletins for one in bulletin.client_issuers),
         server_names=tuple(name for bulletin in bulletins for name in bulletin.server_names),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),
         **{key: tuple(row for bulletin in bulletins for row in getattr(bulletin, key)) for key in LOG_ROWS},

@@ -25,6 +25,8 @@ class Databases(NamedTuple):
     served: int = 0
     leaves_others: bool = False
     """The other databases of the datastore have keys, which may belong to another application."""
+    may_share: bool = False
+    """Another application may begin to use the other databases at any time."""
 
     def conflicts_with(self, other: "Databases") -> bool:
         """Return whether one node would replicate into a database that the other one must not change."""
@@ -54,8 +56,8 @@ def profile_in(packed: bytes) -> Profile | None:
     try:
         address, place, placement, is_sharded, has_keys, *more = msgpack.unpackb(packed)
         datastore, has_used, *_ = more or ("", False)
-        served, leaves_others, *_ = more[2] if more[2:] else Databases()
-        databases = Databases(int(served), bool(leaves_others))
+        served, leaves_others, *later = more[2] if more[2:] else Databases()
+        databases = Databases(int(served), bool(leaves_others), any(later[:1]))
         own = tuple(map(str, placement))[: len(PLACEMENT)]
     except (ValueError, TypeError):
         return None
@@ -104,6 +106,12 @@ def outvoted_by(own: Placement, has_keys: bool, peers: Collection[Profile]) -> P
 def database_conflict(own: Databases, other: Profile) -> str:
     theirs = other.databases
     return f"databases is {theirs.served} there, and {own.served} here" if own.conflicts_with(theirs) else ""
+
+
+def first_foreign_database(own: Databases, peers: Collection[Profile]) -> int:
+    """Return the first of this node's databases that a peer leaves to other applications, or 0."""
+    counts = (one.databases.served for one in peers if one.databases.may_share)
+    return min((count for count in counts if count < own.served), default=0)
 
 
 def outvoted_on_databases(own: Databases, has_keys: bool, peers: Collection[Profile]) -> Profile | None:

@@ -13,10 +13,12 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import log
+from dynomite_mp.config.client_issuers import check_client_issuers
 from dynomite_mp.config.credentials import FILE_LIMIT_BYTES, Credentials, check_names, check_renewal, read_credentials
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.errors import ConfigError
+from dynomite_mp.ipc.bulletin import Bulletin
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.node import credential_memory
 
@@ -29,16 +31,17 @@ class CredentialWatch:
     """Keeps the credentials current. `announce()` tells the workers that the file `fd` has new ones.
 
     `try_out(old, new, config)` raises ConfigError if others would refuse the new ones. `server_names()` returns the
-    host names by which clients are connected.
+    host names by which clients are connected, and `client_issuers()` the CAs of their certificates.
     """
 
     def __init__(
         self, credentials: Credentials, announce: Callable[[], None], now_ms: int,
         try_out: Callable[[Credentials, Credentials, Config], None] = lambda *_arguments: None,
-        server_names: Callable[[], Iterable[str]] = tuple,
+        server_names: Callable[[], Iterable[str]] = tuple, client_issuers: Callable[[], Iterable[str]] = tuple,
     ) -> None:  # fmt: skip
         self._try_out = try_out
         self._server_names = server_names
+        self._client_issuers = client_issuers
         self.credentials = credentials
         self.fd = credential_memory.create()
         self._announce = announce
@@ -59,6 +62,7 @@ class CredentialWatch:
             new = replace(read_credentials(config), failed_reloads=old.failed_reloads)
             check_renewal(old, new)
             check_names(old, new, config, self._server_names())
+            check_client_issuers(old, new, set(self._client_issuers()))
             self._try_out(old, new, config)
             self._seen = digests
         except Exception as failure:  # no file may end a running node
@@ -77,10 +81,10 @@ class CredentialWatch:
         return new.reload_error
 
 
-def server_names_in(slab: Slab) -> tuple[str, ...]:
+def bulletin_in(slab: Slab) -> Bulletin:
     from dynomite_mp.metrics.node import read_cluster  # late, so that the datastore starts first
 
-    return read_cluster(slab).server_names
+    return read_cluster(slab)
 
 
 def _digests(config: Config) -> list[bytes]:

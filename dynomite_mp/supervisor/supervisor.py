@@ -43,7 +43,7 @@ from dynomite_mp.node.reload_result import ReloadResult
 from dynomite_mp.supervisor import boot, datastore_files, process, reload
 from dynomite_mp.supervisor import restart_policy as policy
 from dynomite_mp.supervisor.boot import Boot, BootError, StartOptions
-from dynomite_mp.supervisor.credential_watch import CredentialWatch, server_names_in
+from dynomite_mp.supervisor.credential_watch import CredentialWatch, bulletin_in
 from dynomite_mp.supervisor.listeners import ListenFailed
 from dynomite_mp.supervisor.restart_policy import Child, Exit, Shutdown
 from dynomite_mp.supervisor.shared_memory import make_memory
@@ -85,8 +85,9 @@ class Supervisor:
         self.proxies = Proxies(self.port, spill)
         self._receivers = receivers(self, self.port, spill)
         self._credentials = CredentialWatch(
-            parts.credentials, self._announce_credentials, now_ms(), self._try_out, lambda: server_names_in(self._slab)
-        )
+            parts.credentials, self._announce_credentials, now_ms(), self._try_out,
+            lambda: bulletin_in(self._slab).server_names, lambda: bulletin_in(self._slab).client_issuers,
+        )  # fmt: skip
         self._spawner = Spawner(parts, self.fabric, self._credentials)
         self._probe = StoreProbe()
         self._damage = datastore_files.StoreDamage(parts, self._slab)

@@ -43,6 +43,11 @@ class ExistingDatabases:
         return [step if step[0] in self._known else LEFT_OUT for step in steps], missing
 
 
+def first_missing(databases: int) -> Job[int]:
+    _, missing = yield from ExistingDatabases().screened([(number, b"") for number in range(databases)])
+    return min(missing, default=0)
+
+
 def with_refusals(replies: list[bytes], missing: Sequence[int]) -> list[bytes]:
     for at in missing:
         replies[at] = error_line("few_databases")

@@ -213,6 +213,10 @@ class Facts(NamedTuple):
     evicts: bool = False
     datastore_ids: Sequence[str] = ()
     """Equal at two nodes only if they use one server. Empty: unknown."""
+    last_database: int = 0
+    """The last one with keys."""
+    missing_database: int = 0
+    """The first one that the node serves and its datastore lacks; 0: none."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

@@ -53,6 +53,7 @@ def reviewed(
     for node in (*current.nodes, *added):
         _check_node(current, node, facts, is_new=node in added, lost=lost)
     _check_datastores(facts)
+    _check_databases(target, facts)
     if removed.issuperset(current.nodes):  # new nodes learn functions and users from the others, after the switch
         raise TopologyError("the change would remove every node", "add new nodes first, in a change of its own")
     for name in sorted(set(homes) - {node.dc for node in target}):
@@ -68,6 +69,17 @@ def _check_datastores(facts: Mapping[str, Facts]) -> None:
     for address, own in facts.items():
         if own.datastore_ids and (other := users.setdefault(tuple(own.datastore_ids), address)) != address:
             raise TopologyError(f"{other} and {address} share one datastore", "give each its own under `servers`")
+
+
+def _check_databases(target: Collection[MapNode], facts: Mapping[str, Facts]) -> None:
+    """A datastore may lack only databases that have no keys in the cluster."""
+    last = max((own.last_database for own in facts.values()), default=0)
+    for node in target:
+        if node.address in facts and 0 < facts[node.address].missing_database <= last:
+            raise TopologyError(
+                f"the datastore of {node.address} lacks database {last}, in which the cluster has keys",
+                "give that server as many databases as the node serves",
+            )
 
 
 def _check_eviction(before: Layout, after: Layout, facts: Mapping[str, Facts]) -> None:

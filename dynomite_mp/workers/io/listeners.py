@@ -18,6 +18,7 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
+from dynomite_mp.config.client_issuers import fingerprint
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientUser
 from dynomite_mp.errors import WIRE_ERRORS
@@ -29,7 +30,7 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.conn import Listener
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_gate import PeerGate
-from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY, certificate_field
+from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY, certificate_field, verified_chain
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -53,6 +54,8 @@ class Listeners:
         self._named: dict[ClientConn, str] = {}  # TLS clients, and the host name that each has asked for
         self.server_names: tuple[str, ...] = ()
         """The most frequent of those names, at the last tick."""
+        self._issuers: dict[ClientConn, str] = {}  # TLS clients, and the CA of each one's certificate
+        self.client_issuers: tuple[str, ...] = ()
         self._path = path
         self._gauges = gauges
         self._key = key
@@ -116,6 +119,8 @@ class Listeners:
         self.set_has_master(self._has_master)
         self._gates = [gate for gate in self._gates if gate.conn.fd >= 0]
         self.server_names = tuple(name for name, _ in Counter(self._named.values()).most_common(SERVER_NAMES_MOST))
+        self.client_issuers = tuple(set(self._issuers.values()))
+        self._issuers = {client: issuer for client, issuer in self._issuers.items() if client.fd >= 0}
         self._named = {client: name for client, name in self._named.items() if client.fd >= 0}
         for client, accepted_s in list(self._handshakes.items()):
             tls = client.tls
@@ -152,6 +157,8 @@ class Listeners:
             return
         if name := SECURITY.admit_client(tls):
             self._named[client] = name
+        if chain := verified_chain(tls):
+            self._issuers[client] = fingerprint(chain[-1])
         field = USER_FIELDS.get(SECURITY.credentials.client_user)
         if field and (names := certificate_field(tls, field)):
             self._sessions.log_in_by_certificate(self._path.conversations.session_of(client), names)

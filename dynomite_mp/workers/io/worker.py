@@ -323,6 +323,7 @@ class IoWorker(Worker):
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._shown_links()))
         links = replace(self._log.report(links), fanout=(self._mode.obstacle,) if self._mode.obstacle else ())
         alerts, names = (*SECURITY.alerts(), *self._moves.tick()), self._listeners.server_names
+        links = replace(links, client_issuers=self._listeners.client_issuers)
         self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates(), server_names=names)))
         self.proxies.flush()
 

@@ -66,9 +66,13 @@ class PeerCertificate:
     def of(cls, tls: TlsLayer | None) -> "PeerCertificate | None":
         if tls is None:
             return None
-        inner: Any = tls.session._sslobj  # type: ignore[attr-defined]  # the public method needs Python 3.13
-        chain = frozenset(ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in inner.get_verified_chain())
-        return cls(frozenset(name.lower() for name in certificate_field(tls, "DNS")), chain)
+        return cls(frozenset(name.lower() for name in certificate_field(tls, "DNS")), frozenset(verified_chain(tls)))
+
+
+def verified_chain(tls: TlsLayer) -> list[bytes]:
+    """Return the other side's certificates as DER, with the trusted one last. A resumed session has none."""
+    inner: Any = tls.session._sslobj  # type: ignore[attr-defined]  # the public method needs Python 3.13
+    return [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in inner.get_verified_chain() or ()]
 
 
 @dataclass(slots=True)
@@ -86,6 +90,8 @@ class LinkSecurity:
         """Rises when anything changes that links between nodes depend on."""
         self.placement: Placement = ("",) * len(PLACEMENT)
         self.databases = Databases()
+        self.first_foreign_database = 0
+        """The first database that this node serves, and that a peer leaves to other applications; 0: none."""
         self.profile: Callable[[], bytes] | None = None
         """Returns what a process that accepts peers tells them about this node."""
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()
@@ -106,7 +112,7 @@ class LinkSecurity:
         old, self.credentials, self._slab = self.credentials, credentials, slab
         place = config.datacenter, config.rack
         self.placement = config.data_store.name.lower(), config.hash, config.hash_tag.decode("latin-1")
-        self.databases = self.databases._replace(served=config.databases)
+        self.databases = self.databases._replace(served=config.databases, may_share=config.leaves_databases)
         identity = ClusterIdentity(credentials.cluster_names, credentials.cluster_keys, place)
         self._contexts = {}
         if old.server and (old.server, old.client_auth) != (credentials.server, credentials.client_auth):

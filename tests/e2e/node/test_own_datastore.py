@@ -257,6 +257,15 @@ def test_nodes_may_differ_in_databases_while_the_excluded_ones_are_empty(nodes):
         Cluster(made).start()
         wait_for(lambda: wide.call("SET", "k", "v") == b"OK" and ask(store, "GET", "k") == b"v", 30, "a write")
         assert narrow.call("GET", "k") == b"v"
+        wait_for(lambda: "another application's keys" in str(wide.call("FLUSHALL")), 30, "the refusal")
+        ask(store, "SET", "other", 1, database=3)
+        with wide.connect(30) as link:
+            link.call("EVAL", "redis.call('FLUSHALL') redis.call('SET', KEYS[1], 'last')", 1, "k")
+            link.call("MULTI"), link.call("FLUSHALL"), link.call("EXEC")
+            link.call("SELECT", 3)
+            assert "another application's keys" in str(link.call("FLUSHDB"))
+        wait_for(lambda: ask(store, "GET", "k") == b"last", 30, "the script")
+        assert ask(store, "GET", "other", database=3) == b"1"
 
 
 def test_under_fan_out_the_datastore_of_a_stopped_node_replaces_no_keys(nodes):

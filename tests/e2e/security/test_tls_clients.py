@@ -16,10 +16,14 @@ import pytest
 import redis
 import yaml
 
+from dynomite_mp.cli.console import load
 from dynomite_mp.client import DynoMemcache, DynoRedis
 from dynomite_mp.client import asyncio as for_asyncio
 from dynomite_mp.config.credentials import TlsFiles
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.membership.gossip.seeds import SeedError
+from dynomite_mp.metrics import status
+from dynomite_mp.metrics.node import read_cluster
 from dynomite_mp.workers.gossip.seed_sources import FloridaSource
 from tests.kit.certificates import Authority
 from tests.kit.cluster import Cluster, figures, many
@@ -205,6 +209,23 @@ def test_certificates_reload_and_connections_stay(node, ca):
         with client_of(node, ca) as later:
             assert serial != later.sock.getpeercert()["serialNumber"] == https(node, ca, "/ping")[0]
         assert client.call("PING") == b"PONG"
+
+
+def test_refused_files_lock_out_neither_clients_nor_commands(nodes, tmp_path):
+    node, ca, clients = nodes.make(stats_tls=True), Authority(tmp_path), Authority(tmp_path, "clients")
+    (both := tmp_path / "both.crt").write_bytes(ca.file.read_bytes() + clients.file.read_bytes())
+    node.conf |= ca.settings("node", node.host) | {"tls_listen": f"{node.host}:{TLS_PORT}"}
+    node.conf |= {"tls_ca_file": str(both), "tls_client_auth": "required"}
+    node.start()
+    conf = "--conf", str(node.conf_path)
+    slab, sock = Slab.open(status.find(load(conf[1]))), socket.create_connection((node.host, TLS_PORT), 20)
+    with ca.client_context(clients.issue("app")).wrap_socket(sock, server_hostname=node.host):
+        wait_for(lambda: read_cluster(slab).client_issuers, 30, "the client's CA")
+        both.write_bytes(ca.file.read_bytes())
+        assert "the CA of any connected client" in node.command("reload", *conf).stderr
+    ca.issue("node", node.host, seconds=-60)
+    wait_for(lambda: "the certificate expired" in node.command("health", *conf).stdout, 60, "the warning")
+    assert node.command("backup", "create", str(tmp_path / "backups"), *conf, timeout_s=60).returncode == 0
 
 
 def test_a_renewal_that_locks_clients_out_is_refused_or_reported(nodes, tmp_path):

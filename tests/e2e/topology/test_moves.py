@@ -8,6 +8,7 @@ import socket
 import pytest
 
 from tests.kit.cluster import rest
+from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import CLIENT_PORT, wait_for
 from tests.kit.scenarios.moves import (
     QUICK,
@@ -180,6 +181,15 @@ def test_a_removed_node_is_added_again_over_tls(nodes):
     change(second, add=[third])
     wait_equal_racks([first, second, third])
     assert read(third, list(values)) == dict(list(values.items())[100:])
+
+
+def test_a_datastore_that_lacks_a_database_with_keys_is_not_added(nodes):
+    first, _ = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    with first.connect(30) as client, BareStore(options=("--databases", "3")) as store:
+        assert [client.call("SELECT", 3), client.call("INCR", "k")] == [b"OK", 1]
+        (new,) = start_waiting(nodes, first, [("dc1", "r3")], servers=[f"{store.host}:{store.port}:1"])
+        with pytest.raises(Refused, match="lacks database 3"):
+            begin(first, add=[new])
 
 
 def test_memcached_keeps_its_items(nodes):

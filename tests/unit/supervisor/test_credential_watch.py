@@ -206,3 +206,11 @@ def test_a_common_name_must_stay_only_if_clients_use_it(tmp_path, watching, in_u
     watch, config = watching(ca.settings("node", common_name="a.example"), server_names=lambda: [in_use])
     ca.issue("node", common_name="b.example")
     assert bool(watch.read(config)) == (in_use == "a.example")
+
+
+@pytest.mark.parametrize("case", ["other CA", "no intermediate"])
+def test_without_a_ca_file_a_certificate_keeps_its_private_ca(tmp_path, watching, case):
+    cert_file, key_file = (root := Authority(tmp_path)).issue("node")
+    watch, config = watching({"tls_cert_file": str(cert_file), "tls_key_file": str(key_file)})
+    without_intermediates(*Authority(tmp_path, "new", root if case == "no intermediate" else None).issue("node"))
+    assert "unknown CA" in watch.read(config)

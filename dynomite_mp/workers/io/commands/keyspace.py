@@ -28,6 +28,7 @@ from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.service_watch import ServiceWatch
+from dynomite_mp.workers.links.security import SECURITY
 
 REMOVED_AT_ONCE: Final = b"2000"
 PAGES_IN_FLIGHT: Final = 3
@@ -97,6 +98,8 @@ class Keyspace:
         # A stale listing would leave keys behind, so the shards need their majorities before and after the flush.
         is_all = words[0].lower() == b"flushall"
         database = 0 if is_all else session.database  # database 0 is on every shard
+        if (foreign := SECURITY.first_foreign_database) and (is_all or database >= foreign):
+            return error_line("foreign_databases")
         reader = replace(session, read_consistency=session.write_consistency, database=database)
         if refusal := await self._context.confirm_reads(reader):
             return refusal

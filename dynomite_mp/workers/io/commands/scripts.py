@@ -30,6 +30,7 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, In
 from dynomite_mp.workers.io.commands.functions import Functions
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.service_watch import ServiceWatch
+from dynomite_mp.workers.links.security import SECURITY
 
 KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # overhead per script, in addition to its text
@@ -104,10 +105,11 @@ class Scripts:
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
         is_logged = context.conversations.is_logged
         has_remote = len(context.near) < context.nodes and is_logged
-        if not (is_sharded or is_logged or config.leaves_databases):
+        flushed = SECURITY.first_foreign_database or (config.databases if config.leaves_databases else 0)
+        if not (is_sharded or is_logged or flushed):
             return words
         name = words[0].lower()
-        if name == b"eval" and not (is_sharded or has_remote or config.leaves_databases):
+        if name == b"eval" and not (is_sharded or has_remote or flushed):
             return words
         script = self._functions.as_any_script(words) if name.startswith(b"fcall") else words
         if script[0].lower() not in (b"eval", b"eval_ro"):
@@ -115,8 +117,8 @@ class Scripts:
         text = script[1]
         if is_sharded and needs_guard(text, script[3:], database):
             text = guarded(text, database, config.hash_tag or b"")
-        if config.leaves_databases:
-            text = flushing_by_database(text, script[3:], database, config.databases)
+        if flushed:
+            text = flushing_by_database(text, script[3:], database, flushed)
         if has_remote and may_flush(script[1], script[3:]):
             text = flushing_by_key(text, database)
         if is_logged and name != b"eval" and may_see_position(script[1], script[3:]):

@@ -37,6 +37,9 @@ class Contents(NamedTuple):
     evicts: bool = False
     ids: tuple[str, ...] = ()
     """Together, they are those of no other server."""
+    last_database: int = 0
+    missing_database: int = 0
+    """See Facts for both."""
 
 
 async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
@@ -50,6 +53,10 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
         keys, size_bytes, used, limit = (sum(map(int, one.findall(told))) for one in (KEYS, BYTES, USED, LIMIT))
         ids = _ids_in(told, context)
         found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told, ids=ids)
+        if find_missing := LOG_STORES[context.config.data_store].missing_database:
+            served = context.config.databases
+            last = max((number for number in map(int, DATABASES.findall(told)) if number < served), default=0)
+            found = found._replace(last_database=last, missing_database=(yield from find_missing(served)))
         return found._replace(keys=max(keys, len(sample)), size_bytes=size_bytes) if sample else found
 
     return await _run(context, path, job)

@@ -9,6 +9,7 @@ from dynomite_mp.membership.profiles import (
     database_conflict,
     datastore_owner,
     difference,
+    first_foreign_database,
     outvoted_by,
     outvoted_on_databases,
 )
@@ -87,6 +88,7 @@ class PlacementWatch:
         owner = datastore_owner(self._datastores, self._has_used(), peers) if self._datastores else None
         user = owner.address if owner is not None else self._user
         has_conflict = any(database_conflict(SECURITY.databases, one) for one in peers)
+        SECURITY.first_foreign_database = first_foreign_database(SECURITY.databases, peers)
         objection = ""
         if other is not None:
             objection = (
