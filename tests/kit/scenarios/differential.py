@@ -111,7 +111,14 @@ def _tells_of_change(step: Step) -> bool:
     return not (name in WITHOUT_REPORT or name.endswith(b"store") or b"STORE" in step.args or b"FIELDS" in step.args)
 
 
-def differences(group: list[Step], ours: list[Frame], theirs: list[Frame]) -> Iterator[str]:
+def _with_shortest_scores(reply: Frame) -> Frame:
+    """Return a reply of ZSCAN with one text for each number. The server's text depends on the value's encoding."""
+    cursor, page = reply.value
+    words = [Frame(one.kind, b"%r" % float(one.value)) if at % 2 else one for at, one in enumerate(page.value)]
+    return Frame(reply.kind, [cursor, Frame(page.kind, words)])
+
+
+def differences(group: list[Step], ours: list[Frame], theirs: list[Frame], *, is_on_disk: bool) -> Iterator[str]:
     rows = list(zip(group, ours, theirs, strict=True))
     if len(group) > 1 and isinstance(ours[-1].value, list) and isinstance(theirs[-1].value, list):
         rows[-1:] = zip(group[1:-1], ours[-1].value, theirs[-1].value, strict=True)
@@ -119,6 +126,8 @@ def differences(group: list[Step], ours: list[Frame], theirs: list[Frame]) -> It
         our, their = said, wanted
         if their.kind == said.kind == "-" and b" script: on @" in their.value:  # Valkey 9.1 omits the name
             our = Frame("-", SCRIPT_NAME.sub(b" script: on @", said.value))
+        if is_on_disk and step.args[0].lower() == b"zscan" and our.kind == their.kind == "*":
+            our, their = _with_shortest_scores(our), _with_shortest_scores(their)  # loading encodes a value anew
         if not same(our, their, Rule.CONTENT if step.rule is Rule.EXACT else step.rule):
             if step.rule is Rule.UNORDERED and isinstance(our.value, list) and isinstance(their.value, list):
                 extra = [one for one in our.value if one not in their.value]
@@ -170,9 +179,10 @@ class Run:
         self._running = list(stage.cluster.nodes)
         self.problems: list[str] = []
         self.commands = 0
+        self._is_on_disk = "datastore_engine" in stage.cluster.nodes[0].conf
         with Resp(bare.host, bare.port) as theirs, self._cluster.nodes[0].connect(30) as ours:
             known = {name.lower() for name in theirs.call("COMMAND", "LIST")}
-            self._pipelines = Pipelines(seed, known, is_on_disk="datastore_engine" in self._cluster.nodes[0].conf)
+            self._pipelines = Pipelines(seed, known, is_on_disk=self._is_on_disk)
             for client in (ours, theirs):
                 assert client.call("FUNCTION", "LOAD", LIBRARY) == b"dual"
                 many(client, [(b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS])
@@ -248,7 +258,7 @@ class Run:
         for place, group in enumerate(groups):
             end = at + len(group)
             assert ours[end - 1] not in DOCUMENTED, group
-            for problem in differences(group, ours[at:end], theirs[at:end]):
+            for problem in differences(group, ours[at:end], theirs[at:end], is_on_disk=self._is_on_disk):
                 before = [f"{one[0].args!r:.200}" for one in groups[max(place - 3, 0) : place]]
                 self.problems.append("\n    after ".join([problem, *reversed(before)]))
             at = end
