@@ -38,7 +38,7 @@ EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20
 RECORD_BYTES_MOST: Final = 0x7FFFFF00
 HEAD: Final = struct.Struct("<BqI")
-HASH_HEAD: Final = struct.Struct("<qq")  # the start of HashHead in records.pxd
+HASH_HEAD: Final = struct.Struct("<qqq")  # the start of HashHead in records.pxd
 NOTE_HEAD: Final = struct.Struct("<BI")
 
 NOTE_RECORD: Final = 1  # a row, then its record unless the key was deleted
@@ -128,6 +128,13 @@ def fields_in(record: bytes | None) -> int:
     if not record or record[0] != FIELDS:
         return 0
     return int(HASH_HEAD.unpack_from(record, HEAD.size + HEAD.unpack_from(record)[2])[1])
+
+
+def value_bytes(record: bytes | None) -> int:
+    """Return the size of a record, or that of all fields if it is the head of a hash."""
+    if not record or record[0] != FIELDS:
+        return len(record or b"")
+    return int(HASH_HEAD.unpack_from(record, HEAD.size + HEAD.unpack_from(record)[2])[2])
 
 
 def begun(segment: int) -> tuple[bytes, bytes]:

@@ -22,6 +22,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
+from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import string_in
@@ -144,6 +145,7 @@ class Loans:
         self._used_bytes = 0
         self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
+        self.large_values = LargeValues()
 
     @property
     def has_changes(self) -> bool:
@@ -212,7 +214,8 @@ class Loans:
         With `at_ms` its clock may stop at that time, until the caller executes its transaction.
         """
         rows, self._new = self._new, []
-        stored = zip(rows, self._records.get(rows), strict=True)
+        stored = list(zip(rows, self._records.get(rows), strict=True))
+        self.large_values.note(sum(layout.value_bytes(data) for _, data in stored))
         found = [(row, Record.of(as_whole(self._records, row, data))) for row, data in stored if data]
         if not found:
             return {}
@@ -312,8 +315,9 @@ class Loans:
         told, records.written = records.written, None  # a write-back is no change for watchers
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
-            records.get(part, as_stored=True)
+            self.large_values.note(old_bytes := sum(map(layout.value_bytes, records.get(part, as_stored=True))))
             said = self._bench.must([one for row in part for one in self._reading(row)])
+            self.large_values.note(sum(map(len, said)) - old_bytes)
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))

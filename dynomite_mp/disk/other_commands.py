@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from dynomite_mp.datastore.disk_notices import CAPABILITY
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.jobs import Jobs, Order
@@ -89,6 +90,7 @@ class OtherCommands:
             "client|tracking": self._track, "info": self._info, "config|set": self._configure, "bgsave": self._save,
             **{name: self._told(query) for name, query in queries.items()},
             "flushdb": self._flush, "flushall": self._flush, "swapdb": self._swap, "module|list": self._modules,
+            "client|capa": self._listen,
         }  # fmt: skip
 
     # ---- for a session
@@ -164,6 +166,7 @@ class OtherCommands:
 
     def forget(self, session: Session) -> None:
         self._trackers.discard(session)
+        self._data.loans.large_values.listeners.discard(session)
         self._unwatch(session, ())
         self.queued_bytes -= sum(map(len, self._dealings.pop(session).queued))
 
@@ -270,6 +273,12 @@ class OtherCommands:
         self._see_changes()
         self._trackers.add(session)
         self._records.written = []
+        return OK_LINE
+
+    def _listen(self, session: Session, words: Sequence[bytes]) -> bytes:
+        """Handle CLIENT CAPA, which ignores unknown capabilities."""
+        if CAPABILITY in words:
+            self._data.loans.large_values.listeners.add(session)
         return OK_LINE
 
     # ---- the data set

@@ -66,6 +66,7 @@ class Server:
             for session in dict.fromkeys(served):
                 self._send(session)
             self._pace(time.monotonic() - began_s)
+            self._data.loans.large_values.end_turn()
         self._listener.close()
         if self._data.options.server:  # the next store of that database may have another data_dir, and so no journal
             upkeep.store_changes()

@@ -345,13 +345,15 @@ class Leader:
 
     def on_inquiry(self, sender: str, inquiry: Inquiry) -> None:
         """A request makes progress while the datastore works on it or on those before it, and then while entries are
-        transferred and committed."""
+        transferred and committed. So it does while a replica that it waits for is busy with a large value."""
         env, origin = self._env, inquiry.origin
         if inquiry.term != self.term:
             return
-        since_ms = dict.fromkeys(self._batches.numbers_of(origin), self.step_ms if self._batches.running else 0.0)
+        own_busy_ms, *busy_ms = (min(env.busy_ms(one), env.now_ms) for one in (env.me, *self._followers))
+        step_ms = max(self.step_ms if self._batches.running else 0.0, own_busy_ms)
+        since_ms = dict.fromkeys(self._batches.numbers_of(origin), step_ms)
         sent_ms = (env.bulk.sent_ms(one, (self._shard.name, ENTRIES)) for one in self._followers)
-        moved_ms = max((self._commit_ms, *sent_ms))
+        moved_ms = max((self._commit_ms, *sent_ms, *busy_ms))
         for one in (one for waiting in self._waiting for one in waiting):
             own_ms = max(one.made_ms, moved_ms if one.seq > self._copy.commit else 0)
             since_ms |= {number: own_ms for _, own, _, number, _ in one.answers if own == origin}

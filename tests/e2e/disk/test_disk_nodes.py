@@ -44,6 +44,15 @@ def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
         assert [first.call("GET", number) for number in range(20)] == [b"1"] * 20
 
 
+def test_a_leader_stays_while_its_store_is_slow_with_a_large_value():
+    slow = "local began = os.clock() repeat until os.clock() > began + 3.5 return redis.call('strlen', KEYS[1])"
+    with racks("lmdb", peer_silence_ms=5000, write_consistency="DC_QUORUM") as (cluster, _):
+        cluster.wait_leading()
+        with cluster.leader_of(b"large").connect(60) as client:
+            client.call("SET", "large", bytes(30_000_000))
+            assert client.call("EVAL", slow, 1, "large") == 30_000_000
+
+
 def test_a_store_that_is_killed_under_load_loses_nothing_and_needs_no_filling():
     with racks("lmdb", "rocksdb") as (cluster, engines):
         is_good, line = disk_kills.run(cluster, engines, 2, 1500, 0.3)

@@ -18,6 +18,7 @@ from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
+from dynomite_mp.workers.io.log import disk_notices
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
@@ -51,6 +52,7 @@ class WorkerLog:
         self.is_wanted = True  # False if this node never runs the log
         self.preferred: Sequence[str] = ()  # see Limits
         self._tasks: set[asyncio.Task[None]] = set()
+        self._notices: asyncio.Task[None] | None = None
 
     def known(self, topology: Topology) -> Topology:
         """The topology, with the members that gossip has not found again since the start."""
@@ -70,7 +72,7 @@ class WorkerLog:
     def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink], *, is_founder: bool) -> None:
         """To be called when the data path has the route table of that topology."""
         if self._service is not None and not self._views.is_member:
-            self._service.stop()
+            self.close()
             self._service = None
         if self._service is None and has_replicas(topology):
             if self._context.index:
@@ -81,6 +83,8 @@ class WorkerLog:
             self._service.set_state(self._state)
             self._service.set_timeout(self._timeout_ms)
             self._on_start(self._service)
+            if self._context.config.is_on_disk and (store := self._context.datastore):
+                self._notices = self._spawn(disk_notices.follow(store, self._context.dialect, self._service.note_large))
         if self._service is not None:
             service = self._service
             service.swap(topology, links)
@@ -102,6 +106,8 @@ class WorkerLog:
             await self._service.settle(end_s)
 
     def close(self) -> None:
+        if self._notices is not None:
+            self._notices.cancel()
         if self._service is not None:
             self._service.stop()
 

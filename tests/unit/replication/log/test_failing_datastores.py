@@ -125,6 +125,23 @@ def test_a_leader_that_copies_a_large_value_may_be_silent_for_longer(size_bytes,
     assert world.counts["log_elections"] == elections
 
 
+@pytest.mark.parametrize("loading", [slice(1), slice(1, 3)], ids=["leader", "followers"])
+def test_requests_wait_while_a_datastore_loads_a_large_value(loading):
+    world, replies = started(), []
+    machines = leader_first(world)
+    ends = [FAULTS["store_pause"](world, one) for one in machines[loading]]
+    for words in ((b"INCR", b"n"), (b"GET", b"n")):
+        send(machines[1], words, "DC_QUORUM", lambda _, reply: replies.append(reply))
+    for _ in range(60):
+        for one in machines[loading]:
+            one.happen(one._life, one.node.note_large, 10_000_000)
+        world.run(0.2)
+    for end in ends:
+        end()
+    settle(world)
+    assert (replies, world.counts["log_elections"]) == ([1, b"1"], 1)
+
+
 def test_a_frame_in_pieces_is_the_same_frame():
     append = Append(3, 2**40, (b"one", b"x" * 70_000), 7, 5, 1)
     assert opened(b"".join(pieces_of("sender", "shard", append))) == ("sender", [("shard", append)])

@@ -1,0 +1,33 @@
+"""The disk store's notices of large values, and the waits that a node makes of them."""
+
+import asyncio
+
+import pytest
+
+from dynomite_mp.workers.io.log import disk_notices
+from tests.kit.load.disk_store import DiskStore
+
+
+def test_the_store_tells_of_loading_a_large_hash_and_of_writing_it_back(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as listener:
+        listener.call("CLIENT", "CAPA", "large-values")
+        store.call("HSET", "h", *(word for at in range(2000) for word in (at, "v" * 1000)))
+        store.call("RPUSH", "small", "v")
+        store.call("HINCRBYFLOAT", "h", "f", "0.5")
+        store.checkpoint()
+        listener.send("ECHO", "end")
+        notices = list(iter(listener.reply, b"end"))
+        assert [one // 1_000_000 for one in notices if one] == [2, 2] and notices[-1] == 0
+
+
+@pytest.mark.parametrize("notices", [b":999999999\r\n:0\r\n", b":1000\r\n", b"-ERR an earlier release\r\n"])
+def test_a_wait_ends_with_the_turn_or_when_the_size_no_longer_explains_it(notices):
+    async def run():
+        reader = asyncio.StreamReader()
+        reader.feed_data(notices)
+        asyncio.get_running_loop().call_later(2.5 * disk_notices.STEP_S, reader.feed_eof)
+        await disk_notices.relay(reader, waits.append)
+
+    waits = []
+    asyncio.run(run())
+    assert len(waits) <= 1
