@@ -9,6 +9,7 @@ import contextlib
 import functools
 import random
 import re
+import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ from dynomite_mp.datastore.engines import ENGINES
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.cluster import LAYOUTS, Cluster, figures, many, target
-from tests.kit.faults import FAULTS, Stage, running_stage
+from tests.kit.faults import FAULTS, Stage, running_stage, signal_all
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.command_mix import CommandMix, Step
 from tests.kit.load.command_rows import ALL_GROUPS, Row
@@ -216,8 +217,12 @@ class Run:
         """Kill the leader while a follower's client is sending pipelines. A WATCH does not outlive its leader."""
         leader, follower, _ = self._nodes()
         strikes = []
-        kill = functools.partial(FAULTS["kill-node"], self._stage, leader, random.Random(0))
-        killer = threading.Timer(self._pipelines.rng.uniform(0.05, 0.2), lambda: strikes.append(kill()))
+
+        def kill() -> None:
+            signal_all(leader.processes(), signal.SIGSTOP)  # a node that sees its datastore die fails running scripts
+            strikes.append(FAULTS["kill-node"](self._stage, leader, random.Random(0)))
+
+        killer = threading.Timer(self._pipelines.rng.uniform(0.05, 0.2), kill)
         with self._clients(follower, 2) as clients:
             killer.start()
             until = self.commands + count
