@@ -18,6 +18,7 @@ cpdef enum:                     # DnodeScan.type
     DNODE_GOSSIP_DIGEST_ACK = 11
     DNODE_GOSSIP_DIGEST_ACK2 = 12
     DNODE_GOSSIP_SHUTDOWN = 13
+    DNODE_LOG = 14              # a frame of the replication log; it is answered only between datacenters
 
 cpdef enum:                     # DnodeScan.flags
     DNODE_ENCRYPTED = 1
@@ -31,7 +32,8 @@ cpdef enum:                     # DnodeScan.version
     DNODE_VERSION_ORDERS = 4    # the same, and a key's leader executes every write whose order or reply matters
     DNODE_VERSION_PLACES = 5    # the same, and token ring positions (membership.places) and cross-datacenter failover
     DNODE_VERSION_UNITS = 6     # the same, and it accepts transactions, databases and DYNO HEAR
-    DNODE_VERSION_NEWEST = 6    # what this version writes
+    DNODE_VERSION_LOG = 7       # the same, and it reads DNODE_LOG
+    DNODE_VERSION_NEWEST = 7    # what this version writes
 
 cdef enum:
     DNODE_HEADER_MOST = 128     # bytes of a header beside its data

@@ -67,7 +67,7 @@ def move_request(frame: bytes, part_bytes: int) -> bytes:
 
 
 def log_request(frame: bytes, part_bytes: int) -> bytes:
-    """A frame of the replication log, cut into parts. Releases before 0.4.0 refuse one above max_value_bytes."""
+    """A frame of the replication log as a request. A node of 0.3.0 refuses a part above max_value_bytes."""
     if len(frame) <= part_bytes:
         return b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n%b\r\n" % (len(frame), frame)
     return request(b"DYNO", b"LOG", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))

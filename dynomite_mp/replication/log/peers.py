@@ -75,6 +75,8 @@ class Peers:
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
         self.hears: tuple[str, ...] = ()
         self.hears_directly: tuple[str, ...] = ()
+        self.suspects: dict[str, float] = {}
+        """The nodes whose direct route has ended, and for how long each was silent. The host removes them."""
 
     def note_link(self, member: str, is_linked: bool, has_ended: bool, now_ms: float) -> None:
         peer = self.all[member]
@@ -138,6 +140,10 @@ class Peers:
             if not peer.is_flapping(now_ms)
         )
         routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
+        for member, route in self.routes.items():
+            if route == member != routes.get(member) and not (peer := self.all[member]).is_remote:
+                is_silent = member not in self.hears_directly and peer.heard_directly_ms > -math.inf
+                self.suspects[member] = peer.silence_ms if is_silent else 0
         self.routes = {member: route for member, route in routes.items() if route}
         return before != (self.hears, self.hears_directly)
 

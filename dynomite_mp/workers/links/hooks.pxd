@@ -61,6 +61,7 @@ cdef class DataPath(PollSet):
     cdef void target_mismatch(self, Conn target) noexcept
     cdef int handle_peer(self, Conn source, const char* p, RequestScan* scan, bint is_forward,
                          const Extension* extension) except -1
+    cdef int peer_log(self, Conn source, bytes frame, bint wants_reply) except -1
     cdef int peer_gossip(self, Conn source, const char* p, size_t n) except -1
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1
     cdef size_t describe_reply(self, Request* request, char* data) noexcept

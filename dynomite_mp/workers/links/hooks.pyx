@@ -78,6 +78,10 @@ cdef class DataPath(PollSet):
         """Handle a peer's request: for the local datastore, or with `is_forward` for all racks of this datacenter."""
         raise NotImplementedError
 
+    cdef int peer_log(self, Conn source, bytes frame, bint wants_reply) except -1:
+        """Handle a frame of the replication log."""
+        raise NotImplementedError
+
     cdef int peer_gossip(self, Conn source, const char* p, size_t n) except -1:
         """Handle gossip text from a Netflix Dynomite node."""
         raise NotImplementedError

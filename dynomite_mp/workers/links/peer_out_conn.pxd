@@ -23,6 +23,7 @@ cdef class PeerOutConn(TargetConn):
     cdef DnodeScan head
     cdef bint has_head              # the header of the frame at the head of inbuf is read
     cdef ReplyScan scan
+    cdef bint is_matching           # a reply is being handled, and its request's bytes are still at the head of outbuf
     cdef uint32_t reply_marks       # EXTENSION_* of the last reply
     cdef uint64_t reply_run         # how many requests in a row it answers
     cdef size_t batch_bytes         # size of the open batch, from its header to the tail; 0: none is open
@@ -38,6 +39,8 @@ cdef class PeerOutConn(TargetConn):
 
     cdef Slot* enqueue_frame(self, char* head, int type, const char* data, size_t data_len,
                              const char* p, size_t n) noexcept
+    cdef int enqueue_log(self, const char* p, size_t n) except -1
+    cdef void drop_one_way(self) noexcept
     cdef Slot* enqueue_write(self, Request* request, const char* p, size_t n) noexcept
     cdef Slot* enqueue_step(self, Request* request, char* head, size_t head_len, uint64_t stamp,
                             const char* p, size_t n) noexcept

@@ -23,6 +23,7 @@ class PeerOutConn(TargetConn):
     def __init__(
         self, path: DataPath, owner: object, node: int, index: int, same_dc: bool, cipher: LinkCipher | None
     ) -> None: ...
+    def check(self, silent_ms: float) -> None: ...
     def ask_more(self, question: bytes) -> None:
         """Send a request for the owner once the connection is up. on_handshake gets the reply."""
     def move_to(self, successor: PeerOutConn | None) -> None:

@@ -11,6 +11,7 @@ target_conn handles deadlines, unresponsive peers and lost connections. This mod
 Invariants:
 - a request's id is the position of its slot in the queue. A reply with a smaller id than the oldest slot's is stale and
   is dropped. A larger id means that the earlier requests will get no reply;
+- a frame of the log gets no reply within a datacenter. Its slot leaves the queue when it is sent and is the oldest;
 - one reply may answer a run of requests, and then carries the id of the last;
 - a batch stays open until something else is queued or anything is sent. Its header is in the slot of its first write.
 """
@@ -23,15 +24,17 @@ from dynomite_mp.protocol.buffer cimport (
     buf_append, buf_consume, buf_free, buf_init, buf_len, buf_ptr, buf_shrink_idle, buf_tail,
 )
 from dynomite_mp.protocol.dnode.header cimport (
-    BATCH_ORIGIN, BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_REQ, DNODE_RES, DNODE_VERSION_C, DNODE_VERSION_NEWEST,
-    DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_RUN, EXTENSION_RUN_MOST,
+    BATCH_ORIGIN, BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_LOG, DNODE_REQ, DNODE_RES, DNODE_VERSION_C,
+    DNODE_VERSION_NEWEST, DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_RUN, EXTENSION_RUN_MOST,
     STEP_HAS_ORIGIN, Extension, decode_extension, dnode_payload_is_exact, dnode_scan_reset, encode_dnode, next_dnode,
     put_batch_length, put_origin, put_step,
 )
 from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.links.conn cimport KEEP_BYTES
 from dynomite_mp.workers.links.hooks cimport DataPath
-from dynomite_mp.workers.links.request cimport SLOT_HANDSHAKE, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_len
+from dynomite_mp.workers.links.request cimport (
+    SLOT_HANDSHAKE, SLOT_ONE_WAY, SLOT_PROBE, SLOT_REQUEST, Request, Slot, slots_at, slots_len,
+)
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 log = logging.getLogger("dynomite_mp.io")
@@ -90,6 +93,17 @@ cdef class PeerOutConn(TargetConn):
             slot.kind = SLOT_PROBE
         return 0
 
+    def check(self, double silent_ms):
+        """Probe a peer whose heartbeats have been missing for `silent_ms`. That time counts as unresponsive."""
+        cdef Slot* slot
+        if self.is_silent:
+            return
+        self.poll.read_clock()
+        self.probe()
+        if slots_len(&self.slots):
+            slot = slots_at(&self.slots, self.slots.tail - 1)
+            slot.queued_ns -= min(slot.queued_ns, <uint64_t>(silent_ms * 1e6))
+
     cdef Slot* enqueue_frame(self, char* head, int type, const char* data, size_t data_len,
                              const char* p, size_t n) noexcept:
         """Queue a request frame and return its slot, or NULL if memory is out. `head` is room for the header."""
@@ -105,6 +119,33 @@ cdef class PeerOutConn(TargetConn):
         if slot != NULL:
             slot.head_len = <unsigned short>head_len
         return slot
+
+    # ---- frames of the replication log
+
+    cdef int enqueue_log(self, const char* p, size_t n) except -1:
+        """Another datacenter replies, so that the sender can choose the connection with the least backlog."""
+        cdef char[HEAD_ROOM] head
+        cdef Slot* slot
+        cdef bint was_ticking = self.path.ticking
+        self.path.ticking |= self.same_dc           # without a reply there is no deadline to start the timer for
+        slot = self.enqueue_frame(head, DNODE_LOG, b"d", 1, p, n)
+        if self.same_dc:
+            self.path.ticking = was_ticking
+        if slot == NULL:
+            raise MemoryError
+        slot.kind = SLOT_ONE_WAY if self.same_dc else SLOT_PROBE
+        return 0
+
+    cdef void drop_one_way(self) noexcept:
+        """Drop the oldest slots while they are sent and await no reply."""
+        cdef Slot* oldest
+        cdef Slot slot
+        while slots_len(&self.slots) and self.fd >= 0:
+            oldest = slots_at(&self.slots, self.slots.head)
+            if oldest.kind != SLOT_ONE_WAY or oldest.size > self.kept:
+                break
+            self.take(&slot)
+            self.let_go(&slot)
 
     # ---- batches of writes
 
@@ -190,6 +231,10 @@ cdef class PeerOutConn(TargetConn):
             return 0
         self.seal()
         TargetConn.flush(self)
+        if not self.is_matching:
+            self.drop_one_way()
+        if self.is_silent and slots_len(&self.slots) == 0 and self.fd >= 0:
+            self.probe()                            # it has accepted a backlog, but only a reply ends the silence
 
     # ---- encrypted links
 
@@ -251,7 +296,9 @@ cdef class PeerOutConn(TargetConn):
                     return 0
                 n = self.scan.pos
             if self.head.type == DNODE_RES:
+                self.is_matching = True
                 self.match(p, n)
+                self.is_matching = False
                 if self.fd < 0:
                     return 0
             buf_consume(&self.inbuf, self.head.pos + n)
@@ -308,6 +355,7 @@ cdef class PeerOutConn(TargetConn):
             if slot.kind == SLOT_REQUEST:
                 self.path.target_lost(self, &slot, buf_ptr(&self.outbuf), slot.size)
             self.let_go(&slot)
+            self.drop_one_way()
         if slots_len(&self.slots) == 0 or id < self.slots.head + 1:
             self.path.target_mismatch(self)
             return 0
@@ -318,4 +366,5 @@ cdef class PeerOutConn(TargetConn):
         elif slot.kind == SLOT_REQUEST:
             self.path.target_reply(self, &slot, p, n, self.path.protocol.is_error(p, n))
         self.let_go(&slot)
+        self.drop_one_way()
         return 0

@@ -81,6 +81,7 @@ cdef enum SlotKind:
     SLOT_JOINED = 3                 # a request that is merged with the next one for the datastore
     SLOT_PART = 4                   # a datastore command that precedes a request: only an error matters
     SLOT_SELECT = 5                 # the same for SELECT: after an error, later commands would use the wrong database
+    SLOT_ONE_WAY = 6                # no reply will come
 
 
 cdef struct Slot:

@@ -9,7 +9,7 @@ arrives, so that it can be sent elsewhere if the connection is lost:
     slots:   one per request, in the same order; each has the size of its bytes
 
 Invariants:
-- a slot leaves the queue only with its reply or with the connection; a deadline only detaches the request from it;
+- a request's slot leaves the queue only with its reply or with the connection; a deadline only detaches the request;
 - a target is unresponsive (`is_silent`) if it owes a reply, and has neither sent a byte nor accepted one from a backlog
   for `peer_silence_ms`. For a key's only datastore the limit is `timeout`. Requests treat an unresponsive target as
   down until it sends something;

@@ -22,7 +22,6 @@ from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.membership.topology import Topology
-from dynomite_mp.protocol.dnode.questions import log_request
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.node import LogNode
@@ -85,7 +84,7 @@ class LogService:
         self._directory = log_directory(context.data_dir)
         self._kind = LOG_STORES[context.config.data_store]
         self._shift_us = context.config.debug_clock_offset_ms * 1000
-        self._part_bytes = context.config.max_value_bytes
+        path.log.part_bytes = context.config.max_value_bytes
         self._mark = RunningMark(self._directory)
         self._files: dict[str, ShardFiles] = {}
         self._links: dict[str, StoreLink] = {}
@@ -235,6 +234,16 @@ class LogService:
     def flush(self) -> None:
         if not self._is_closed:
             self.node.flush()
+            if self.node.peers.suspects:
+                self._check_links()
+
+    def _check_links(self) -> None:
+        """Frames get no reply, so a connection cannot tell by itself that an idle peer is unresponsive."""
+        while self.node.peers.suspects:
+            member, silent_ms = self.node.peers.suspects.popitem()
+            for link in self._peers.get(member, ()):
+                if link.conn is not None and link.is_up:
+                    link.conn.check(silent_ms)
 
     def is_busy(self) -> bool:
         """Returns whether it needs ticks every few milliseconds."""
@@ -426,11 +435,11 @@ class LogService:
     def send(self, member: str, frame: bytes) -> None:
         links = self._peers[member]
         link = links[0] if len(links) == 1 else min(links, key=_backlog_bytes)
-        self._log_path.send(link.conn, log_request(frame, self._part_bytes))
+        self._log_path.send(link.conn, frame)
 
     def send_now(self, member: str, frame: bytes) -> None:
         link = min(self._peers[member], key=_backlog_bytes)
-        self._log_path.send(link.conn, log_request(frame, self._part_bytes), is_urgent=True)
+        self._log_path.send(link.conn, frame, is_urgent=True)
 
     def reconnect(self, member: str) -> None:
         for link in self._peers.get(member, ()):

@@ -53,7 +53,7 @@ class MoveLinks:
                 extra.waiting.append(frame)
         if link is not None and link.is_up and link.is_ours:
             self._path.answers.want_turn()
-            self._path.log.send(link.conn, move_request(frame, self._config.max_value_bytes))
+            self._path.log.send_request(link.conn, move_request(frame, self._config.max_value_bytes))
 
     def _open(self, address: str) -> Extra:
         where = read_listen(address)

@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
 from dynomite_mp.protocol.command_lookup cimport CommandRow
-from dynomite_mp.protocol.frames cimport ReplyScan, RequestScan
+from dynomite_mp.protocol.frames cimport ReplyScan
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -12,6 +12,7 @@ from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.placing cimport Place
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.links.hooks cimport DataPath
+from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
@@ -43,6 +44,7 @@ cdef class LogPath:
     cdef size_t ranges
     cdef ShardReads* reads          # by shard
     cdef list unflushed             # peers whose frames have been answered, but not sent the answer
+    cdef public size_t part_bytes   # the longest argument that a node of 0.3.0 accepts
     cdef uint64_t reads_seen
     cdef public uint64_t sample_mask  # one of so many + 1 reads is told to the service; all bits: nothing evicts
     cdef uint32_t[RECENT_READS] recent_reads    # a hash of each, with its period of time
@@ -66,7 +68,9 @@ cdef class LogPath:
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int tell_late(self, bytes asked, Request* part) except -1
-    cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1
+    cpdef int send(self, PeerOutConn conn, bytes frame, bint is_urgent=*) except -1
+    cdef bint admits(self, PeerOutConn conn, size_t n) noexcept
+    cdef int take_frame(self, PeerInConn peer, bytes frame, bint wants_reply) except -1
     cdef int act(self) except -1
     cdef bint tick(self) except -1
 

@@ -4,8 +4,9 @@
     read behind its client's write of the shard --> as below, as a write that changes nothing (order)
     anything else  --> Gathering --> the shard's Coordinator --> LogPath.reply
 
-A direct read makes no Python object. The log's frames travel as requests `DYNO LOG part ..` on the ordinary peer
-connections, so they get whatever encryption and identity checks those have.
+A direct read makes no Python object. The log's frames travel on the ordinary peer connections, so they get whatever
+encryption and identity checks those have. A node of 0.3.0 sends and gets them as requests `DYNO LOG part ..`. So
+does a link with Netflix Dynomite's cipher, which finds the pieces of a payload by parsing it as a request.
 
 Invariant: only the log writes a replicated key. A peer that asks for a write, because it runs without the log, is
 refused.
@@ -20,8 +21,10 @@ from dynomite_mp.membership.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.ipc.counters cimport cell_index
 from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, CommandRow
-from dynomite_mp.protocol.dnode.header cimport DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_MOST, EXTENSION_NOT_EXECUTED
-from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, RequestScan, reply_scan_reset
+from dynomite_mp.protocol.dnode.header cimport (
+    DNODE_HEADER_MOST, DNODE_REQ, DNODE_VERSION_LOG, EXTENSION_MOST, EXTENSION_NOT_EXECUTED,
+)
+from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, reply_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_STATE, E_TAKES_LESS
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.targets cimport Targets
@@ -36,6 +39,7 @@ from dynomite_mp.workers.links.peer_out_conn cimport PeerOutConn
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PROBE, Request, Slot, queue_len, request_release
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
+from dynomite_mp.protocol.dnode.questions import log_request
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY
 from dynomite_mp.replication.log.environment import LARGE_BYTES
@@ -309,31 +313,47 @@ cdef class LogPath:
 
     # ---- frames
 
-    def send(self, PeerOutConn conn, bytes request, bint is_urgent=False):
+    cpdef int send(self, PeerOutConn conn, bytes frame, bint is_urgent=False) except -1:
         """Best effort: a frame is dropped if the connection is down or over its budget."""
-        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
-        cdef Slot* slot
-        if conn is None or not conn.is_up or buf_len(&conn.outbuf) > self.owners.peer_bytes:
-            return
-        slot = conn.enqueue_frame(head, DNODE_REQ, b"d", 1, request, len(request))
-        if slot == NULL:
-            raise MemoryError
-        slot.kind = SLOT_PROBE                      # nobody waits for its reply
-        if conn.same_dc:
-            self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, len(request))
-        else:
-            self.path.slab.add_one(REMOTE_REQUESTS, REMOTE_REQUEST_BYTES, len(request))
+        if conn is None or not conn.is_up:
+            return 0
+        if conn.version_seen < DNODE_VERSION_LOG or conn.cipher is not None:
+            self.send_request(conn, log_request(frame, self.part_bytes))
+        elif self.admits(conn, len(frame)):
+            conn.enqueue_log(frame, len(frame))
         if is_urgent:
             conn.flush()
+        return 0
 
-    cdef int take_frame(self, PeerInConn peer, const char* p, RequestScan* scan) except -1:
-        """The reply only frees the sender's buffer, so it waits for the next tick and saves a system call."""
+    def send_request(self, PeerOutConn conn, bytes request):
+        """The same for a request whose reply nobody waits for."""
+        cdef char[DNODE_HEADER_MOST + EXTENSION_MOST] head
+        cdef Slot* slot
+        if conn is not None and conn.is_up and self.admits(conn, len(request)):
+            slot = conn.enqueue_frame(head, DNODE_REQ, b"d", 1, request, len(request))
+            if slot == NULL:
+                raise MemoryError
+            slot.kind = SLOT_PROBE
+
+    cdef bint admits(self, PeerOutConn conn, size_t n) noexcept:
+        """Return whether the connection is within its budget. If so, count a frame of `n` bytes."""
+        if buf_len(&conn.outbuf) > self.owners.peer_bytes:
+            return False
+        if conn.same_dc:
+            self.path.slab.add_one(self.path.cells.peer_requests, self.path.cells.peer_request_bytes, n)
+        else:
+            self.path.slab.add_one(REMOTE_REQUESTS, REMOTE_REQUEST_BYTES, n)
+        return True
+
+    cdef int take_frame(self, PeerInConn peer, bytes frame, bint wants_reply) except -1:
+        """A reply only frees the sender's buffer, so it waits for the next tick and saves a system call."""
         cdef bint is_dirty = peer.is_dirty
-        cdef list words = self.path.protocol.arguments(p, scan)
         if self.service is None:
-            return self.answers.refuse(peer, E_STATE)
+            return self.answers.refuse(peer, E_STATE) if wants_reply else REFUSED
         self.is_due = self.has_event = True
-        self.service.on_frame(words[2] if scan.argc == 3 else b"".join(words[2:]))
+        self.service.on_frame(frame)
+        if not wants_reply:
+            return TAKEN
         if not self.path.ticking:
             return self.answers.answer(peer, self.path.protocol.ok, self.path.protocol.ok_len)
         peer.is_dirty = True

@@ -20,10 +20,10 @@ from libc.string cimport memcmp, memcpy
 
 from dynomite_mp.protocol.buffer cimport buf_append, buf_consume, buf_len, buf_ptr, buf_shrink_idle
 from dynomite_mp.protocol.dnode.header cimport (
-    BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD,
-    DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_NEWEST, DNODE_VERSION_OURS, EXTENSION_MOST,
-    EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension, decode_extension, dnode_payload_is_exact,
-    dnode_scan_reset, encode_dnode, next_dnode, step_len, take_step,
+    BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_LOG, DNODE_REQ,
+    DNODE_REQ_FORWARD, DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_LOG, DNODE_VERSION_NEWEST,
+    DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension,
+    decode_extension, dnode_payload_is_exact, dnode_scan_reset, encode_dnode, next_dnode, step_len, take_step,
 )
 from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
 from dynomite_mp.workers.links.conn cimport EPOLLET, EPOLLIN, KEEP_BYTES, REQUESTS_PER_TURN, Conn
@@ -225,6 +225,8 @@ cdef class PeerInConn(SourceConn):
         self.version_seen = self.head.version
         self.frame_id = self.head.id
         self.group = GROUP_BASIC
+        if self.head.type == DNODE_LOG and self.head.version >= DNODE_VERSION_LOG:
+            return self.path.peer_log(self, p[:n], not self.head.same_dc)
         if self.head.type == DNODE_GOSSIP_SYN:
             self.path.peer_gossip(self, p, n)
             return 0

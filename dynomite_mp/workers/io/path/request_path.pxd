@@ -75,6 +75,7 @@ cdef class RequestPath(DataPath):
     cdef int handle_inline(self, ClientConn client, const char* p, RequestScan* scan) except -1
     cdef int protocol_error(self, Conn conn, uint16_t code) except -1
     cdef void peer_opened(self, Conn conn, int change) noexcept
+    cdef int peer_log(self, Conn conn, bytes frame, bint wants_reply) except -1
     cdef int peer_gossip(self, Conn conn, const char* p, size_t n) except -1
     cdef void target_mismatch(self, Conn target) noexcept
     cdef void count_request(self, const CommandRow* row, size_t n) noexcept

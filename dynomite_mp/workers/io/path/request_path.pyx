@@ -245,7 +245,7 @@ cdef class RequestPath(DataPath):
         self.slab.add_one(self.cells.dnode_requests, self.cells.dnode_request_bytes, scan.pos)
         if is_for_node(p, scan):
             if scan.argc >= 3 and arg_is(p, &scan.args[1], b"log"):
-                return self.log.take_frame(peer, p, scan)
+                return self.log.take_frame(peer, b"".join(self.protocol.arguments(p, scan)[2:]), True)
             return self.questions.serve(peer, p, scan)
         row = self.lookup(p, scan)
         if row == NULL:
@@ -433,6 +433,10 @@ cdef class RequestPath(DataPath):
     cdef void peer_opened(self, Conn conn, int change) noexcept:
         self.peer_clients += change
         self.slab.put(self.cells.dnode_clients, self.peer_clients)
+
+    cdef int peer_log(self, Conn conn, bytes frame, bint wants_reply) except -1:
+        self.slab.add_one(self.cells.dnode_requests, self.cells.dnode_request_bytes, len(frame))
+        return self.log.take_frame(<PeerInConn>conn, frame, wants_reply)
 
     cdef int peer_gossip(self, Conn conn, const char* p, size_t n) except -1:
         if self.on_gossip_text is not None:
