@@ -18,6 +18,7 @@ PYTEST := $(PY) -m pytest -p no:cacheprovider
 
 # Where to find what is compiled. The stamps below are newer than all of it when nothing is to be done.
 NATIVE := $(shell find dynomite_mp -name '*.pyx' -o -name '*.pxd' -o -name '*.[ch]' 2>/dev/null)
+NATIVE += $(wildcard $(patsubst %.pxd,%.py,$(filter %.pxd,$(NATIVE))))
 COMPILED := $(subst /,.,$(patsubst %.pyx,%,$(shell find dynomite_mp -name '*.pyx' 2>/dev/null)))
 
 ARGS ?=

@@ -6,6 +6,8 @@ DYNOMITE_MP_NO_EXTENSIONS=1 builds none: the Makefile installs the commands firs
 An extension module costs Cython and the compiler a second or two whatever it holds, so the .pyx files of a folder are
 compiled as one, `_joined`, and dynomite_mp/joined_parts.py lets Python import each by its own name. What is compiled
 are copies in build/cython whose cimports name the joined modules; a copy has the path and the lines of its original.
+
+A .py file is compiled too if it has a .pxd file, which gives the C types of its classes. It is a module of its own.
 """
 
 import contextlib
@@ -29,6 +31,8 @@ DIRECTIVES = {
     "auto_pickle": False,
     "emit_code_comments": False,
 }
+AS_PYTHON = "# cython: boundscheck=True, wraparound=True, cdivision=False, annotation_typing=False, infer_types=True\n"
+"""A compiled .py file keeps Python's indexes and division. As C types, annotations would refuse subclasses."""
 SUPPORT = "dynomite_mp._support"
 """Module of Cython's own functions, which the others share instead of each having them."""
 
@@ -66,11 +70,33 @@ def compiled_as() -> dict[Path, Path]:
     return {path: path if path.parent in APART else path.with_stem("_joined") for path in sources}
 
 
+def typed_python() -> list[Path]:
+    return sorted(path for path in PACKAGE.rglob("*.py") if path.with_suffix(".pxd").exists())
+
+
+def python_copy(path: Path) -> str:
+    """Hide from Cython the imports of the names that the .pxd file cimports, so that it calls them directly."""
+
+    def names_in(line: re.Match[str]) -> list[str]:
+        return re.findall(r"\w+(?: as \w+)?", line[0].partition("import ")[2].partition("#")[0])
+
+    def without_cimported(line: re.Match[str]) -> str:
+        left = ", ".join(name for name in names_in(line) if name not in cimported)
+        hidden = ", ".join(name for name in names_in(line) if name in cimported)
+        head = f"from {line[1]} import"
+        parts = left and f"{head} {left}", hidden and f"exec('{head} {hidden}', globals())"
+        return "; ".join(filter(None, parts)) + "\n" * line[0].count("\n")
+
+    types = path.with_suffix(".pxd").read_text(encoding="utf-8")
+    cimported = {name for line in IMPORT.finditer(types) for name in names_in(line)}
+    return AS_PYTHON + IMPORT.sub(without_cimported, path.read_text(encoding="utf-8")).replace("\n\n", "\n", 1)
+
+
 def extensions() -> list[Extension]:
     """The largest first, so that no core waits for it at the end."""
     if os.environ.get("DYNOMITE_MP_NO_EXTENSIONS"):
         return []
-    sizes: dict[Path, int] = {}
+    sizes = {path: path.stat().st_size for path in typed_python()}
     for path, whole in compiled_as().items():
         sizes[whole] = sizes.get(whole, 0) + path.stat().st_size
     how = {
@@ -89,6 +115,7 @@ def copies() -> dict[Path, str]:
     homes = {dotted(path): dotted(whole) for path, whole in wholes.items()}
     texts = dict.fromkeys(PACKAGE.rglob("__init__.py"), "")
     texts |= {path: path.read_text(encoding="utf-8") for path in [*PACKAGE.rglob("*.h"), SERVER_MODULE]}
+    texts |= {path: python_copy(path) for path in typed_python()}
     needs: dict[Path, list[Path]] = {path: [] for path in wholes}
     for path in [*PACKAGE.rglob("*.pxd"), *wholes]:
         part = path.with_suffix(".pyx")

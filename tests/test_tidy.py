@@ -205,7 +205,7 @@ def header_of(stem: str) -> str:
 
 def incomplete_modules(names: set[str]) -> Iterator[str]:
     """Every compiled module has its header and its Python face. A face never stands alone, and a header only where it
-    says so: it has structs and inline functions then."""
+    says so: it has structs and inline functions then. A compiled .py file is its own face."""
     stems = {
         suffix: {n.removesuffix(suffix) for n in names if n.endswith(suffix)} for suffix in (".pyx", ".pxd", ".pyi")
     }
@@ -213,7 +213,7 @@ def incomplete_modules(names: set[str]) -> Iterator[str]:
         for stem in sorted(stems[".pyx"] - stems[suffix]):
             yield f"{stem}.pyx has no {suffix}"
         for stem in sorted(stems[suffix] - stems[".pyx"]):
-            is_header = suffix == ".pxd" and "No module of its own" in header_of(stem)
+            is_header = suffix == ".pxd" and (f"{stem}.py" in names or "No module of its own" in header_of(stem))
             if not stem.endswith("__init__") and not is_header:
                 yield f"{stem}{suffix} has no .pyx"
 
@@ -245,6 +245,14 @@ def test_rule(tree, rule):
 
 def test_compiled_modules_are_complete():
     assert list(incomplete_modules({str(path.relative_to(ROOT)) for path in files()})) == []
+
+
+def test_compiled_python_hides_no_public_name():
+    """A caller without C types would get an AttributeError, perhaps only during a recovery."""
+    hidden = re.compile(r"^    cdef (?!public )(?:(?:\w+ )?[a-z]\w*\(|\w+ (?:\w+, )*[a-z]).*", re.MULTILINE)
+    assert hidden.search("    cdef flush(self)") and hidden.search("    cdef int _own, shared")
+    headers = [path for path in files() if path.suffix == ".pxd" and path.with_suffix(".py").exists()]
+    assert [line for path in headers for line in hidden.findall(path.read_text())] == []
 
 
 def test_exceptions_still_exist(tree):

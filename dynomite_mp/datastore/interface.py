@@ -5,11 +5,13 @@ yields exchanges and is sent their replies, so neither the log nor a store's mod
 """
 
 from collections.abc import Callable, Collection, Generator, Iterable, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
+from dynomite_mp.datastore.work import Applied, Executed, Work
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.log.entries import RESERVED, Entry, Write
+from dynomite_mp.protocol.log.records import compile_constructors
+from dynomite_mp.protocol.log.slices import Strings, Writes
 
 T = TypeVar("T")
 FUNCTIONS: Final = RESERVED + b"functions"
@@ -21,6 +23,9 @@ MANY_COMMANDS: Final = 16_384
 class Exchange(NamedTuple):
     payload: bytes
     replies: int
+
+
+compile_constructors(Exchange)
 
 
 class BeforeMany(Exchange):
@@ -73,64 +78,13 @@ class DatastoreTrouble(StoreError):
     """The datastore refuses the log's writes, or the stored position is not what this replica wrote last."""
 
 
-@dataclass(slots=True)
-class Work:
-    """One request in the leader's next transaction."""
-
-    is_write: bool
-    keys: Sequence[bytes]
-    """The keys that it names."""
-    plan: Any
-    size_bytes: int
-    protocol: int = 0
-    """The version in which its client wants the reply; 0: any."""
-    is_overwrite: bool = False
-    overwritten: Sequence[bytes] = ()
-    """Of several commands that are not all overwrites: the keys of those that are."""
-    has_other_keys: bool = False
-    """It may write keys that it does not name."""
-    watched: Collection[bytes] = ()
-    """It depends on whether earlier work has written these keys."""
-    reply: bytes = b""
-    writes: Sequence[Write] = ()
-    strays: Sequence[bytes] = ()
-    """Keys of other shards that it has written."""
-    messages: Sequence[Sequence[bytes]] = ()
-    """Commands that publish, to be carried out when the reply is given."""
-    failed: Sequence[bytes] = ()
-    """Of merged writes: the keys of those that the datastore has refused."""
-
-
-@dataclass(slots=True)
-class Executed:
-    """The fields of an Entry that describe a transaction's keys."""
-
-    keys: dict[bytes, None] = field(default_factory=dict)
-    present: dict[bytes, int] = field(default_factory=dict)
-    absent: list[bytes] = field(default_factory=list)
-
-
-@dataclass(slots=True)
-class Applied:
-    """Keys that a follower could not bring up to date, each with the sequence number of the entry at fault."""
-
-    dirty: dict[bytes, int] = field(default_factory=dict)
-    partial: list[bytes] = field(default_factory=list)
-    """Those of them that were missing, and now hold only the later writes."""
-    refusal: str = ""
-    replaced: set[bytes] = field(default_factory=set)
-    """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""
-    has_moved_keys: bool = False
-    """A write that names no key may have moved stale keys to where a scan has already been."""
-
-
 class Executor(Protocol):
     """Runs requests for one leader. What it remembers, such as watched keys, ends with that leader's term."""
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
 
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
-        """Reads or writes that Commands.joins has accepted. Its reply is the packed list of theirs."""
+        """Reads or writes that Commands.joining has accepted. Its reply is the packed list of theirs."""
 
     def accepts(self, values: Sequence[Write]) -> Job[bool]:
         """Whether the datastore can read these values of another one. It changes no key."""
@@ -307,11 +261,12 @@ class Commands(Protocol):
     def in_order(self) -> Callable[[bytes], bytes] | None:
         """Turns a read into a write that changes nothing, so that it keeps its place among a client's writes."""
 
-    def joins(self, command: bytes) -> bool:
-        """Whether it may travel in one request with its neighbours, which costs much less than one each."""
+    def joining(self, commands: Strings, start: int) -> int:
+        """How many of the commands from `start` on may travel in one request, which costs much less than one each."""
 
-    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
-        """The writes of an overwrite whose reply is OK whatever the datastore holds; None for any other command."""
+    def blind(self, commands: Strings, now_ms: int, writes: Writes) -> int:
+        """Add the writes of the first commands, while those are overwrites whose reply is OK whatever the datastore
+        holds. Return how many they are. Each key gets the number of its command."""
 
     def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
         """The reply to a read, if that write alone decides it."""

@@ -33,7 +33,8 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import RESERVED, Write
-from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values, frame_of
+from dynomite_mp.protocol.log.framing import frame_of
+from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
@@ -94,6 +95,7 @@ class Copier:
         self._copy = copy
         self._own_source = source
         self.goal = Goal.NONE
+        self.is_idle = False  # `next_job` has nothing to do until a key is dirty
         self.progress = 1
         self._pager = Pager[Values]()
         self._passes: Sequence[Pass] = ()
@@ -135,6 +137,7 @@ class Copier:
         self._passes, self._place, self._scan, self._asked = passes, (0, 0), self._env.host.nonce(), None
         self._pager.begin_scan()
         self._arrived.clear()
+        self.is_idle = False
 
     def sync_all_keys(self) -> None:
         """Begin again, because keys may have moved behind the scan. What is already copied stays."""
@@ -181,7 +184,9 @@ class Copier:
         dirty, (at, cursor) = self._copy.dirty, self._place
         if self._reloaded and not dirty:
             self._reloaded = {}
-        if not (dirty or self._arrived or at < len(self._passes)):
+        has_work = dirty or self._arrived or at < len(self._passes)
+        self.is_idle = self.goal is Goal.NONE and not (has_work or self._asked)
+        if not has_work:
             return None
         if self._asked is None and len(self._arrived) < 2 and self._env.now_ms >= self._again_ms:
             dirty_most = self._pager.page_keys if self._copy.has_position else PAGE_KEYS_MOST

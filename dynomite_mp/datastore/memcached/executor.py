@@ -14,11 +14,10 @@ Invariant: an entry's size is bounded, although a request of a few bytes may put
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.transactions import Transactions
@@ -33,6 +32,7 @@ from dynomite_mp.datastore.memcached.writes import (
     keys_in,
     miss,
 )
+from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
@@ -59,14 +59,13 @@ UNKNOWN_PER_ITEM: Final = 8
 OFFERED_AT_ONCE, OFFERED_BYTES = 16, 4 << 20
 
 
-@dataclass(slots=True)
 class Step:
     """One command. The plan of a Work is a list of these."""
 
-    command: bytes
-    words: Words
-    kind: int | None = None
-    """The kind of its write, if that was decided by a coordinator or a merge."""
+    def __init__(self, command: bytes, words: Words, kind: int | None = None) -> None:
+        self.command, self.words = command, words
+        self.kind = kind
+        """The kind of its write, if that was decided by a coordinator or a merge."""
 
 
 class MemcacheExecutor:
@@ -96,7 +95,7 @@ class MemcacheExecutor:
         return Work(True, keys, [Step(command, words)], size_bytes, is_overwrite=name in OVERWRITES)
 
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
-        raise AssertionError("MemcacheCommands.joins accepts no command")
+        raise AssertionError("MemcacheCommands.joining accepts no command")
 
     def accepts(self, values: Sequence[Write]) -> Job[bool]:
         yield from ()
@@ -157,7 +156,7 @@ class MemcacheExecutor:
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
                     refused.append((work, step.words[1]))
                 for write in made:
-                    executed.keys[write[2][0]] = None
+                    executed.keys.add(write[2][0])
                 writes += made
             work.writes = writes
         if refused:
@@ -177,7 +176,8 @@ class MemcacheExecutor:
         taken = []
         for (key, work), reply in zip(works.items(), replies, strict=False):
             if command := addition(put(key, item_in(reply, now_ms // 1000))):
-                work.writes, executed.keys[key] = [(EXPECT, 0, (key,), command, b"", 0)], None
+                work.writes = [(EXPECT, 0, (key,), command, b"", 0)]
+                executed.keys.add(key)
             elif b"W" in reply.partition(b"\r\n")[0].split(b" "):  # the recache flag of a stale item is for a client
                 taken.append(line_of(b"md", key, b"I"))
         yield from self._transactions.read(taken)
@@ -196,7 +196,7 @@ class MemcacheExecutor:
 def _note_missing(work: Work, step: Step, missing: Sequence[bytes], executed: Executed) -> None:
     for key in missing:
         if key not in executed.keys:  # followers delete absent keys before all writes of the entry
-            executed.keys[key] = None
+            executed.keys.add(key)
             executed.absent.append(key)
     if step.kind == MODIFY and step.words[0] in NEED_ITEM:  # the other side is asked for its whole item
         work.failed = [*work.failed, *missing]
@@ -267,7 +267,8 @@ def _touches(words: Words, reply: bytes) -> tuple[list[Write], Sequence[bytes]]:
 
 
 def _keys_found(reply: bytes) -> list[bytes]:
-    keys, at = dict[bytes, None](), 0
+    keys: dict[bytes, None] = {}
+    at = 0
     while reply.startswith(b"VALUE ", at):
         end = reply.index(b"\n", at) + 1
         _, key, _, size, *_ = reply[at:end].split(b" ")

@@ -11,7 +11,7 @@ from hashlib import blake2b
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.interface import Applied, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
@@ -19,6 +19,7 @@ from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion
+from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import CREATE, OVERWRITE, Entry, Write
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED

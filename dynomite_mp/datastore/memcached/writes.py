@@ -24,6 +24,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.memcache.forms import absolute_request
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
 from dynomite_mp.protocol.redis.replies import OK_LINE, error_line
@@ -126,13 +127,20 @@ class MemcacheCommands:
 
     in_order = None
 
-    def joins(self, command: bytes) -> bool:
-        return False
+    def joining(self, commands: Strings, start: int) -> int:
+        return 0
 
     def writes_stream(self, command: bytes) -> bool:
         return False
 
-    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
+    def blind(self, commands: Strings, now_ms: int, writes: Writes) -> int:
+        for at in range(len(commands)):
+            if (write := self._blind(commands.string(at), now_ms)) is None:
+                return at
+            writes.append(write, commands.number(at))
+        return len(commands)
+
+    def _blind(self, command: bytes, now_ms: int) -> Write | None:
         if len(command) > BLIND_BYTES_MOST or not command.startswith((b"*4\r\n$6\r\nmc:set", b"*4\r\n$5\r\nmc:ms")):
             return None
         command = absolute_request(command, now_ms)
@@ -140,7 +148,7 @@ class MemcacheCommands:
         item = stored_item(words)
         if item is None or words[1].startswith(RESERVED):
             return None
-        return [(OVERWRITE, 0, (words[1],), command, b"", item.expiry * 1000)]
+        return OVERWRITE, 0, (words[1],), command, b"", item.expiry * 1000
 
     def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
         key = write[2][0]

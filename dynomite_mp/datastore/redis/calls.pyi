@@ -1,7 +1,7 @@
 from collections.abc import Sequence
 from typing import Final, final
 
-from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.log.slices import Writes
 
 PAUSE_EVERY: Final[int]
 
@@ -13,6 +13,6 @@ class Calls:
     @property
     def now_ms(self) -> int: ...
     @property
-    def writes(self) -> list[Write]: ...
+    def writes(self) -> Writes: ...
     @property
     def messages(self) -> list[Sequence[bytes]]: ...

@@ -1,8 +1,9 @@
 from collections.abc import Callable, Sequence
 from typing import final
 
-from dynomite_mp.datastore.interface import Executed, Job, Work
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.unknown_effects import Values
+from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.redis.script_probes import Position
 from dynomite_mp.protocol.redis.script_rights import Rights

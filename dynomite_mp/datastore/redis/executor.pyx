@@ -15,26 +15,32 @@ The datastore hashes the text of every EVAL. So a script is sent as text once in
 import re
 
 cimport cython
-from libc.string cimport strchr, strncasecmp
+from libc.string cimport memcmp, strncasecmp
 
-from dynomite_mp.protocol.buffer cimport ByteBuffer
 from dynomite_mp.datastore.redis.calls cimport Calls
-from dynomite_mp.datastore.redis.plans cimport Plan, Script, new_plan, plan_of, wrap_scripts
+from dynomite_mp.datastore.redis.expectations cimport EntryKeys
+from dynomite_mp.datastore.redis.per_write cimport KIND_OVERWRITE, name_in
+from dynomite_mp.datastore.redis.plans cimport NO_STEPS, Plan, Script, new_plan, plans_for, wrap_scripts
+from dynomite_mp.datastore.redis.steps cimport Steps, about_each, as_steps, steps_of
+from dynomite_mp.datastore.work cimport Work
+from dynomite_mp.protocol.log.packing cimport pack
+from dynomite_mp.protocol.log.slices cimport (
+    Keys, Slice, Strings, Writes, WriteView, as_strings, as_writes, bytes_of, next_write, slice_of, tuple_of
+)
 
 from dynomite_mp.errors import Fate
-from dynomite_mp.datastore.interface import Work
-from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY, pack
+from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
-from dynomite_mp.datastore.redis.per_write import EntryKeys, Run, about_each, are_plain, is_simple, steps_of, survey
-from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK, with_journal
+from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
 from dynomite_mp.datastore.redis.unknown_effects import with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
 from dynomite_mp.protocol.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK
 
 cdef enum:
     NAMED_SCRIPTS_MOST = 100        # in one transaction; Redis 7.4 keeps the last 500 that it has got by EVAL
@@ -48,12 +54,14 @@ cdef class RedisExecutor:
 
     cdef object connection, owns, rights, watches, effects, position, values, field_deadlines, trials
     cdef dict functions             # the datastore's, when they were last listed
+    cdef dict watched               # Watches.by_key
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
         self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
+        self.watched = watches.by_key
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
@@ -63,84 +71,96 @@ cdef class RedisExecutor:
     # ---- before the transaction
 
     def prepare(self, bytes command, int protocol, now_ms):
-        cdef Plan plan = plan_of(command, protocol, now_ms)
-        work = Work(plan.is_write, plan.keys, plan, len(command), plan.protocol, plan.is_overwrite)
+        cdef Slice whole = slice_of(command)
+        cdef Plan plan = plans_for(&whole, 1, protocol, now_ms)[0]
+        cdef Work work = Work(plan.is_write, plan.keys, plan, len(command), plan.protocol, plan.is_overwrite)
         work.has_other_keys = plan.has_other_keys
         if plan.watch and plan.is_write:
             work.watched = self.watches.keys_of(plan.watch)
         return work
 
     def prepare_run(self, commands, int protocol, now_ms):
-        cdef list plans = [], keys = [], overwritten = [], simple = []
+        cdef Strings given = as_strings(commands), keys = Strings.__new__(Strings)
+        cdef Strings overwritten = Strings.__new__(Strings)
+        cdef list plans = plans_for(given.slices, given.used, protocol, now_ms)
+        cdef Work work = Work(False, keys, plans, given.size_bytes, protocol)
         cdef Plan plan
-        cdef bint is_write = False, has_other_keys = False
-        for command in (*commands, None):
-            if command is not None and is_simple(command):
-                simple.append(command)
-                continue
-            if simple:
-                plans.append(plan_of_run(simple, protocol, now_ms))
-                simple = []
-            if command is not None:
-                plans.append(plan_of(command, protocol, now_ms))
         for plan in plans:
-            is_write, has_other_keys = is_write or plan.is_write, has_other_keys or plan.has_other_keys
-            keys += plan.keys
-            overwritten += plan.run.overwritten if plan.run is not None else plan.keys if plan.is_overwrite else ()
-        size_bytes = sum(map(len, commands))
-        return Work(is_write, keys, plans, size_bytes, protocol, False, overwritten, has_other_keys)
+            work.is_write |= plan.is_write
+            work.has_other_keys |= plan.has_other_keys
+            keys.extend(plan.keys)
+            if plan.run is not None or plan.is_overwrite:
+                overwritten.extend(plan.keys if plan.run is None else plan.run.overwritten)
+        work.overwritten = overwritten
+        return work
 
     def accepts(self, values):
         return self.trials.accepts(values)
 
     def prepare_writes(self, writes):
         cdef Plan plan = new_plan(0, [])
-        plan.keys, plan.probed, size_bytes = survey(writes)
-        plan.given, plan.is_write = writes, True
-        return Work(True, plan.keys, plan, size_bytes, 0, not plan.probed)
+        cdef Writes given = as_writes(writes)
+        cdef WriteView write
+        cdef Py_ssize_t at = 0, size_bytes = 0
+        plan.keys, plan.probed = Strings.__new__(Strings), Strings.__new__(Strings)
+        while next_write(given, &at, &write):
+            plan.keys.push_range(given, at - write.key_count, at)
+            if write.kind != KIND_OVERWRITE:
+                plan.probed.push_range(given, at - write.key_count, at)
+            size_bytes += write.command.n
+        plan.given, plan.is_write = given if given.count else None, True
+        return Work(True, plan.keys, plan, size_bytes, 0, not plan.probed.used)
 
     # ---- the transaction
 
     def run(self, works, record, clock_ms):
-        cdef list plans = plans_of(works), replies, own
+        cdef list plans = plans_of(works)
+        cdef Strings replies, own
         cdef Plan plan
+        cdef Work work
         cdef Calls calls
-        cdef ByteBuffer room = ByteBuffer()
-        cdef EntryKeys entry
+        cdef EntryKeys entry = EntryKeys.__new__(EntryKeys)
         cdef Py_ssize_t at
+        cdef int protocol = 0
         if self.calls_unknown_function(plans):
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
-        self.effects.now_ms = started_ms = clock_ms()
-        probed = self.make_steps(plans, started_ms)
-        protocol = max([work.protocol for work in works], default=0)
-        replies = yield from self._execute(plans, about_each(b"PTTL", probed), record, protocol)
-        entry, at = EntryKeys(started_ms, clock_ms()), len(probed)
-        entry.note_probes(probed, replies)
+        entry.started_ms = self.effects.now_ms = started_ms = clock_ms()
         for plan in plans:
-            if not plan.steps:
+            entry.probe(plan.probed)
+            self.make_steps(plan, started_ms)
+        for work in works:
+            protocol = max(protocol, work.protocol)
+        replies = yield from self._execute(plans, about_each(b"PTTL", entry.before), record, protocol)
+        entry.ended_ms, at = clock_ms(), entry.before.used
+        entry.note_probes(replies)
+        for plan in plans:
+            if not plan.steps.used:
                 continue
-            own, at = replies[at:at + len(plan.steps)], at + len(plan.steps)
+            own, at = replies.part(at, at + plan.steps.used), at + plan.steps.used
             if plan.asked:
-                calls = Calls(plan, own, entry, room, self.effects.note_call)
+                calls = Calls(plan, own, entry, self.effects)
                 while not calls.note_some():
                     yield from self.connection.pause()
                 self.finish_calls(plan, calls, entry)
             else:
                 self.finish(plan, own, entry)
-            if plan.writes and self.watches.by_key:
+            if self.watched and plan.writes.count:
                 self.watches.note_writes(plan.writes)
         if entry.has_unknown:
-            operations, are_merged = [plan.writes for plan in plans], [bool(plan.given) for plan in plans]
-            for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, clock_ms()))):
-                plan.writes = writes
-        if hash_writes := hash_writes_of(plans):
+            yield from self._add_values(plans, clock_ms())
+        if hash_writes := hash_writes_of(plans, self.field_deadlines):
             checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
-            plan = [plan for plan in plans if plan.writes].pop()
-            plan.writes = [*plan.writes, *checks]
+            [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
         for work in works:
             take_results(work)
         return entry.executed
+
+    def _add_values(self, list plans, now_ms):
+        cdef Plan plan
+        operations, are_merged = [plan.writes.listed() for plan in plans], [plan.given is not None for plan in plans]
+        for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, now_ms))):
+            plan.writes = as_writes(writes)
 
     cdef bint calls_unknown_function(self, list plans) except -1:
         """Coordinators turn a function that writes into a script, unless they do not know it yet. So only the listing
@@ -148,65 +168,65 @@ cdef class RedisExecutor:
         cdef Plan plan
         cdef Script script
         for plan in plans:
-            for script in plan.scripts.values() if plan.scripts is not None else ():
-                if script.words[0].lower() == b"fcall":
+            if plan.scripts is None:
+                continue
+            for script in plan.scripts.values():
+                if len(script.words[0]) == 5 and script.words[0].lower() == b"fcall":
                     function = self.functions.get(script.words[1].lower())
                     if function is None or b"no-writes" not in function[2]:
                         return True
         return False
 
-    cdef list make_steps(self, list plans, now_ms):
-        """Returns the keys to probe."""
-        cdef dict probed = {}
-        cdef Plan plan
-        for plan in plans:
-            for key in plan.probed:
-                probed[key] = None
-            plan.steps = []
-            if plan.run is not None:
-                plan.steps = plan.run.steps
-            elif plan.watch and plan.how != transactions.WATCH and not (
-                    self.watches.end(plan.watch, now_ms) and plan.is_write):
-                plan.reply = no_array(plan.protocol or 2)
-            elif plan.watched:
-                plan.steps = about_each(b"PTTL", plan.watched)
-            elif plan.given:
-                plan.steps = steps_of(plan.given)
-                if len(plan.steps) < len(plan.given):
-                    plan.writes = [write for write in plan.given if write[0] == CANCELLED]
-            elif plan.commands:
-                if plan.scripts is not None:
-                    wrap_scripts(plan, self.position, self.functions)
-                commands = self.rights.around(plan.rules, plan.commands) if plan.rules else plan.commands
-                plan.steps = [(plan.database, command) for command in commands]
-            else:
-                plan.reply = plan.reply or array_of([])
-        return list(probed)
+    cdef int make_steps(self, Plan plan, now_ms) except -1:
+        if plan.run is not None:
+            plan.steps = plan.run.steps
+        elif plan.watch and plan.how != transactions.WATCH and not (
+                self.watches.end(plan.watch, now_ms) and plan.is_write):
+            plan.reply = no_array(plan.protocol or 2)
+        elif plan.watched:
+            plan.steps = about_each(b"PTTL", plan.watched)
+        elif plan.given is not None:
+            plan.steps = steps_of(plan.given)
+            if plan.given.has_commandless:
+                plan.writes = as_writes([write for write in plan.given if write[0] == CANCELLED])
+        elif plan.commands:
+            if plan.scripts is not None:
+                wrap_scripts(plan, self.position, self.functions)
+            plan.steps = Steps.__new__(Steps)
+            for command in self.rights.around(plan.rules, plan.commands) if plan.rules else plan.commands:
+                plan.steps.push(slice_of(command), plan.database)
+        else:
+            plan.reply = plan.reply or array_of([])
+        return 0
 
-    def _execute(self, list plans, list probes, record, protocol):
+    def _execute(self, list plans, Steps probes, record, protocol):
         """Returns a reply for each probe, and for each step that the plans have afterwards."""
-        cdef list steps
-        cdef dict firsts
-        cdef list head = []
-        if record and self.connection.may_journal and can_journal(plans):
-            head.append((0, request_of([b"SET", self.position.key, with_journal(record)])))
+        cdef Steps steps
+        cdef Strings replies
+        cdef dict firsts, places
+        cdef Plan plan
+        cdef bint is_journalled = record and can_journal(plans) and self.connection.may_journal
         while True:
-            steps, firsts = head + probes, {}
-            add_steps(steps, plans, firsts, self.uses_names)
-            replies, refusals = yield from self.connection.attempt(steps, record, protocol, bool(head))
+            steps, firsts, places = Steps.__new__(Steps), {}, {} if self.uses_names else None
+            if is_journalled:
+                stored = JOURNAL_MARK + len(record).to_bytes(LENGTH_BYTES, "big") + record
+                storing = request_of((b"SET", self.position.key, stored))
+                steps.push(slice_of(storing), 0)
+            steps.push_range(probes, 0, probes.used)
+            for plan in plans:
+                add_steps(steps, plan, places, firsts)
+            replies, refusals = yield from self.connection.attempt(steps, record, protocol, is_journalled)
             if replies is not None:
-                for at, first in firsts.items():
-                    if replies[at].startswith(b"-NOSCRIPT") and replies[first][0] == c'-':  # it does not compile
-                        replies[at] = replies[first]
-                if head and replies[0][0] == c'-':
-                    raise self.connection.trouble(replies[0])
-                return replies[1:] if head else replies
+                replies = with_first_errors(replies, firsts) if firsts else replies
+                if is_journalled and replies.string(0).startswith(b"-"):
+                    raise self.connection.trouble(replies.string(0))
+                return replies.part(1, replies.used) if is_journalled else replies
             if not refusals:
-                return (yield from self._execute_while_full(plans, probes, record, protocol))
-            if min(refusals) < len(head) + len(probes):
+                return as_strings((yield from self._execute_while_full(plans, probes.listed(), record, protocol)))
+            if min(refusals) < is_journalled + probes.used:
                 raise self.connection.trouble(refusals[min(refusals)])
             if firsts.keys().isdisjoint(refusals):
-                take_out_refused(plans, len(head) + len(probes), refusals)
+                take_out_refused(plans, is_journalled + probes.used, refusals)
             else:
                 self.uses_names = False
 
@@ -219,12 +239,14 @@ cdef class RedisExecutor:
         if record:
             yield from self.connection.forced((), UNFINISHED_MARK + record)
         for plan in plans:
-            if plan.given:
-                steps += [(database, self.connection.force(command)) for database, command in plan.steps]
+            whole = Steps()
+            add_steps(whole, plan, None, None)
+            if plan.given is not None:
+                steps += [(database, self.connection.force(command)) for database, command in whole]
             elif is_atomic(plan):
-                steps += [(plan.database, request_of([b"MULTI"])), *plan.steps, (plan.database, request_of([b"EXEC"]))]
+                steps += [(plan.database, request_of([b"MULTI"])), *whole, (plan.database, request_of([b"EXEC"]))]
             else:
-                steps += plan.steps
+                steps += whole
         said = yield from self.connection.one_by_one(steps, protocol)
         if record:
             yield from self.connection.forced((), record, may_flush(plans, said))
@@ -235,20 +257,18 @@ cdef class RedisExecutor:
             if not is_atomic(plan):
                 replies += [elements_of(one)[0] if plan.given and one[0] != c'-' else one for one in own]
             elif own[count - 1][0] == c'-':
-                plan.reply, plan.steps = aborted_by([one for one in own if one[0] == c'-'][0]), []
+                plan.reply, plan.steps = aborted_by([one for one in own if one[0] == c'-'][0]), NO_STEPS
             else:
                 replies += elements_of(own[count - 1])
         return replies
 
     # ---- after the transaction
 
-    cdef int finish(self, Plan plan, list replies, EntryKeys entry) except -1:
+    cdef int finish(self, Plan plan, Strings replies, EntryKeys entry) except -1:
         if plan.run is not None:
-            for at, refusal in sorted(plan.refused.items()) if plan.refused else ():
-                replies.insert(at, refusal)
-            plan.reply = replies
-            plan.writes = entry.checked(plan.run.writes(replies, self.effects.writes_of)) if plan.is_write else ()
-        elif plan.given:
+            plan.reply = replies = with_refused(replies, plan.refused) if plan.refused else replies
+            plan.writes = entry.checked(plan.run.writes(replies, self.effects), KIND_OVERWRITE)
+        elif plan.given is not None:
             self.finish_given(plan, replies, entry)
         elif plan.how == transactions.EVICTED:
             self.watches.note_writes(entry.note_missing(plan.keys))
@@ -257,34 +277,42 @@ cdef class RedisExecutor:
             self.watches.begin(plan.watch, plan.watched, replies, entry.started_ms)
             plan.reply = OK_LINE
         else:
-            plan.reply = reply = replies[0]
+            plan.reply = reply = replies.string(0)
             if plan.row is not None and reply[0] != c'-':       # an error changes nothing
                 made = self.effects.writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply)
-                plan.writes = entry.checked(made)
+                plan.writes = entry.checked(as_writes(made), KIND_OVERWRITE)
         return 0
 
     cdef int finish_calls(self, Plan plan, Calls calls, EntryKeys entry) except -1:
-        cdef list writes = calls.writes, strays = []
-        cdef tuple write
-        declared = plan.probed if len(plan.probed) < 8 else set(plan.probed)
-        plan.reply = array_of(calls.replies) if plan.is_transaction() else calls.replies[0]
-        for write in writes:
-            for key in write[2]:
-                if not (key in declared or self.owns(key)):
+        cdef Writes writes = calls.writes
+        cdef list strays = []
+        cdef Keys declared = Keys.__new__(Keys)
+        cdef WriteView write
+        cdef Py_ssize_t at = 0, index
+        for index in range(plan.probed.used):
+            declared.put(plan.probed.slices[index], 0, False)
+        if plan.is_transaction():
+            plan.reply = b"*%d\r\n%b" % (calls.replies.used, b"".join(calls.replies.listed()))
+        else:
+            plan.reply = calls.replies.string(0)
+        while next_write(writes, &at, &write):
+            for index in range(write.key_count):
+                if declared.find(write.keys[index].p, write.keys[index].n) < 0 and not self.owns(
+                        key := bytes_of(&write.keys[index])):
                     strays.append(key)
         if strays:
-            writes = without_keys(writes, set(strays))
+            writes = as_writes(without_keys(writes.listed(), set(strays)))
             if plan.reply[0] != c'-':
                 plan.reply = error_line("stray_key", strays[0])
-        plan.messages, plan.strays, plan.writes = calls.messages, strays, entry.checked(writes)
+        plan.messages, plan.strays, plan.writes = calls.messages, strays, entry.checked(writes, KIND_OVERWRITE)
         return 0
 
-    cdef int finish_given(self, Plan plan, list replies, EntryKeys entry) except -1:
-        cdef list writes = list(plan.writes), failed = []
+    cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
+        cdef list writes = plan.writes.listed(), failed = []
         cdef bytes command, reply
         plan.reply = OK_LINE
         if are_plain(plan.given, replies):
-            plan.writes = entry.checked(plan.given)
+            plan.writes = entry.checked(plan.given, KIND_OVERWRITE)
             return 0
         for write, reply in zip([one for one in plan.given if one[3]], replies, strict=True):
             kind, database, keys, command, _, deadline = write
@@ -298,20 +326,48 @@ cdef class RedisExecutor:
                         made = (*made[:5], NEW_KEY)
                     writes.append((REPLAY, *made[1:]) if kind == REPLAY else made)
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
-        plan.failed, plan.writes = failed, entry.checked(writes, REPLAY)
+        plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
         return 0
 
 
-cdef Plan plan_of_run(list commands, int protocol, now_ms):
-    cdef Plan plan = new_plan(0, [])
-    cdef Run run = Run(commands, now_ms)
-    plan.run, plan.keys, plan.probed, plan.is_write, plan.protocol = run, run.keys, run.probed, run.is_write, protocol
-    return plan
+cdef bint are_plain(Writes writes, Strings replies) noexcept:
+    """Whether all are overwrites that have succeeded, and are their own effect."""
+    cdef WriteView write
+    cdef Py_ssize_t at = 0
+    while next_write(writes, &at, &write):
+        if write.kind != KIND_OVERWRITE or write.command.n < 8 or not memcmp(
+                write.command.p + write.command.n - 8, b"ABSTTL\r\n", 8):
+            return False
+    for at in range(replies.used):
+        if replies.slices[at].n != 5 or memcmp(replies.slices[at].p, b"+OK", 3):
+            return False
+    return replies.used == writes.count
+
+
+cdef Strings with_refused(replies, dict refused):
+    """Put in the refusals of the commands of a run that the datastore has not queued."""
+    cdef list found = list(replies)
+    for at, refusal in sorted(refused.items()):
+        found.insert(at, refusal)
+    return as_strings(found)
+
+
+cdef Strings with_first_errors(Strings replies, dict firsts):
+    """A script that does not compile has no name. Its later calls get the error of the first."""
+    cdef Strings found = Strings.__new__(Strings)
+    cdef Py_ssize_t at, source
+    for at in range(replies.used):
+        source = at
+        if replies.slices[at].p[0] == c'-' and at in firsts and replies.string(at).startswith(b"-NOSCRIPT"):
+            source = firsts[at] if replies.string(firsts[at]).startswith(b"-") else at
+        found.push(replies.slices[source], 0)
+    return found
 
 
 cdef list plans_of(works):
     """A Work has one plan, or a list of them if its request has joined several commands."""
     cdef list plans = []
+    cdef Work work
     for work in works:
         if type(work.plan) is list:
             plans += work.plan
@@ -320,19 +376,29 @@ cdef list plans_of(works):
     return plans
 
 
-cdef list hash_writes_of(list plans):
-    """Return at least the writes that field_deadlines.CONCERNED matches."""
+cdef list hash_writes_of(list plans, field_deadlines):
+    """Return at least the writes that FieldDeadlines.checks must see."""
     cdef list found = []
     cdef Plan plan
-    cdef tuple write
-    cdef const char* name
+    cdef WriteView write
+    cdef Slice name
+    cdef Py_ssize_t at
+    cdef bint wants_all = False
     for plan in plans:
-        for write in plan.writes:
-            name = strchr(<bytes?>write[3], c'$')
-            name = NULL if name == NULL else strchr(name, c'\n')
-            if name != NULL and (name[1] | 0x20 == c'h' or strncasecmp(name + 1, b"restore", 7) == 0):
-                found.append(write)
+        at = 0
+        while next_write(plan.writes, &at, &write):
+            name = name_in(write.command)
+            if is_named(name, b"restore") or (name.n and name.p[0] | 0x20 == c'h'):
+                wants_all = wants_all or field_deadlines.may_be_in_use or not (
+                    is_named(name, b"hset") or is_named(name, b"hmset") or is_named(name, b"hincrby")
+                    or is_named(name, b"hdel"))
+                if wants_all:
+                    found.append(tuple_of(&write))
     return found
+
+
+cdef inline bint is_named(Slice name, bytes wanted) noexcept:
+    return name.n == <size_t>len(wanted) and strncasecmp(name.p, wanted, name.n) == 0
 
 
 cdef bint can_journal(list plans) except -1:
@@ -357,45 +423,53 @@ cdef bint may_flush(list plans, list replies) except -1:
     return has_scripts and any(map(REMOVES_RECORD.search, replies))
 
 
-cdef int take_results(work) except -1:
+cdef Strings replies_of_run(Plan plan):
+    return plan.reply if plan.steps.used else with_refused((), plan.refused)
+
+
+cdef int take_results(Work work) except -1:
     cdef Plan plan
-    cdef list replies, writes, strays, messages
+    cdef Strings replies
+    cdef Writes writes
+    cdef list strays, messages
     if type(work.plan) is not list:
         plan = work.plan
-        work.reply, work.writes, work.strays = plan.reply, plan.writes, plan.strays
-        work.messages, work.failed = plan.messages, plan.failed
+        work.reply = plan.reply if plan.run is None else replies_of_run(plan).string(0)
+        work.writes, work.strays, work.messages, work.failed = plan.writes, plan.strays, plan.messages, plan.failed
         return 0
-    replies, writes, strays, messages = [], [], [], []
+    replies, writes, strays, messages = Strings.__new__(Strings), Writes.__new__(Writes), [], []
     for plan in work.plan:
         if plan.run is None:
             replies.append(plan.reply)
         else:
-            replies += plan.reply if plan.steps else [plan.refused[at] for at in range(len(plan.refused))]
-        writes += plan.writes
+            replies.extend(replies_of_run(plan))
+        writes.extend(plan.writes)
         strays += plan.strays
         messages += plan.messages
     work.reply, work.writes, work.strays, work.messages = pack(replies), writes, strays, messages
     return 0
 
 
-cdef int add_steps(list steps, list plans, dict firsts, bint uses_names) except -1:
-    """`firsts` gets the place of each EVALSHA, with that of the EVAL before it."""
-    cdef dict places = {}
-    cdef Plan plan
+cdef int add_steps(Steps steps, Plan plan, dict places, dict firsts) except -1:
+    """Add the plan's steps, with its scripts wrapped. `places` has the EVAL of each script so far; None: no script is
+    sent by its name. `firsts` gets the place of each EVALSHA, with that of the EVAL before it."""
     cdef Script script
-    cdef Py_ssize_t start
-    for plan in plans:
-        start = len(steps)
-        steps += plan.steps
-        if not (uses_names and plan.scripts and plan.steps) or plan.rules:
-            continue
+    cdef Py_ssize_t at, start = 0
+    if plan.scripts is not None and plan.steps.used:
         for at, script in plan.scripts.items():
-            if script.name in places and len(places) <= NAMED_SCRIPTS_MOST:
-                steps[start + at] = plan.database, request_of([b"EVALSHA", script.name, *script.words[2:]])
-                firsts[start + at] = places[script.name]
-            elif script.name:
-                places[script.name] = start + at
-    return 0
+            if script.noted is None:
+                continue
+            steps.push_range(plan.steps, start, at)
+            if places is not None and script.name in places and len(places) <= NAMED_SCRIPTS_MOST:
+                command = request_of([b"EVALSHA", script.name, *script.words[2:]])
+                firsts[steps.used] = places[script.name]
+            else:
+                command = request_of([b"EVAL", script.noted, *script.words[2:]])
+                if places is not None:
+                    places[script.name] = steps.used
+            steps.push(slice_of(command), plan.database)
+            start = at + 1
+    return steps.push_range(plan.steps, start, plan.steps.used)
 
 
 cdef int take_out_refused(list plans, Py_ssize_t at, dict refusals) except -1:
@@ -408,10 +482,10 @@ cdef int take_out_refused(list plans, Py_ssize_t at, dict refusals) except -1:
             plan.refused = plan.refused or {}
             left = [index for index in range(len(plan.run.steps)) if index not in plan.refused]
             plan.refused.update({index: refusals[one] for one, index in zip(places, left) if one in refusals})
-            plan.steps = [step for one, step in zip(places, plan.steps) if one not in refusals]
+            plan.steps = as_steps([step for one, step in zip(places, plan.steps) if one not in refusals])
         elif said:
             plan.reply = aborted_by(said[0]) if plan.is_transaction() else said[0]
-            plan.failed, plan.steps = plan.keys, []
+            plan.failed, plan.steps = plan.keys, NO_STEPS
     return 0
 
 

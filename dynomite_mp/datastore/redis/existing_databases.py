@@ -27,9 +27,6 @@ class ExistingDatabases:
     def __init__(self) -> None:
         self._known = {0}
 
-    def has_all(self, steps: Sequence[Step]) -> bool:
-        return self._known.issuperset(map(DATABASE_OF, steps))
-
     def screened(self, steps: Sequence[Step]) -> Job[tuple[Sequence[Step], Sequence[int]]]:
         """Return the steps to send, and the places of those that were left out."""
         for database in sorted(set(map(DATABASE_OF, steps)) - self._known):

@@ -20,7 +20,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.existing_databases import Step
-from dynomite_mp.datastore.redis.per_write import split_name
+from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import EXPECT, Write
 from dynomite_mp.protocol.redis.replies import is_error
@@ -41,6 +41,8 @@ class FieldDeadlines:
         self._transactions = transactions
         self._are_in_use = False
         self._is_outdated = True  # `_are_in_use`
+        self.may_be_in_use = True
+        """Otherwise `checks` need not see HSET, HINCRBY and HDEL, until another write of a hash comes."""
 
     def forget_old(self) -> None:
         self._is_outdated |= self._are_in_use
@@ -50,9 +52,10 @@ class FieldDeadlines:
         matches = [(found, write) for write in writes if (found := CONCERNED.match(write[3]))]
         were_in_use = self._are_in_use = self._are_in_use or any(found[2] for found, _ in matches)
         self._is_outdated |= any(not found.lastindex for found, _ in matches)  # a value may bring such fields
-        if self._is_outdated and any(found.lastindex for found, _ in matches):
+        if self._is_outdated and (not matches or any(found.lastindex for found, _ in matches)):
             (sizes,) = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace"))], 2)
             self._are_in_use, self._is_outdated = any(map(int, EXPIRING_HASHES.findall(sizes))), False
+        self.may_be_in_use = self._are_in_use or self._is_outdated
         if not (were_in_use or self._are_in_use):
             return []
         hashes = _written_hashes(chain.from_iterable(operations))

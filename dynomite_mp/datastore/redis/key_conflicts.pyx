@@ -11,7 +11,7 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, RESTATE, remembered, reminder_of,
 )
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
-from dynomite_mp.datastore.redis.per_write import split_name
+from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.write_parser import Parsed, WriteParser
 from dynomite_mp.protocol.redis.replies import elements_of, text_of
 from dynomite_mp.protocol.redis.request_writer import request_of

@@ -5,32 +5,42 @@ A script is sent with notes (script_probes), so that its writes are known afterw
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.frames cimport KeyWalk, RequestScan, Span
+from dynomite_mp.protocol.log.slices cimport Slice, Strings, Writes, as_strings, bytes_of, part_of, slice_of
 from dynomite_mp.protocol.redis.databases cimport framed_row
 from dynomite_mp.protocol.redis.resp cimport walk_key, walk_keys
 from libc.stdint cimport int64_t
+from libc.string cimport memchr
 
 import re
+from functools import lru_cache
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis import script_notes
-from dynomite_mp.protocol.redis import script_probes
 from dynomite_mp.protocol.redis import script_rights
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.function_scripts import script_of
-from dynomite_mp.datastore.redis.per_write import BY_ID, has_auto_id
+from dynomite_mp.datastore.redis.per_write import BY_ID, EVAL_ID, Run, has_auto_id, id_of, overwrites
+from dynomite_mp.datastore.redis.steps import MARK, Steps
 from dynomite_mp.datastore.redis.stream_state import with_named_content
 from dynomite_mp.datastore.redis.watches import FLUSH, watched_keys
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
+from dynomite_mp.protocol.redis.script_notes import CACHED_BYTES
+from dynomite_mp.protocol.redis.script_probes import probing
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 cdef object SCRIPT_OR_SELECT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:eval|evalsha|fcall|(select))\r", re.IGNORECASE).match
 cdef object RESERVED_PATTERN = re.compile(rb"\n(?:by|get)\r\n\$\d+\r\n" + RESERVED, re.IGNORECASE).search   # of SORT
+cdef object cached_probing = lru_cache(256)(probing)
 cdef bytes NO_NAME = b"0" * 40      # of a script that no datastore has
 cdef tuple AS_TRANSACTION = (transactions.PLAIN, transactions.TOGETHER)
+# Plans share these, so nothing is ever added to them.
+cdef Strings NO_KEYS = Strings()
+cdef Steps NO_STEPS = Steps()
+cdef Writes NO_WRITES = Writes()
 
 
 cdef class Plan:
@@ -47,8 +57,30 @@ cdef class Script:
 cdef Plan new_plan(int database, list commands):
     cdef Plan plan = Plan.__new__(Plan)
     plan.database, plan.commands, plan.how, plan.watch, plan.reply = database, commands, b"", b"", b""
-    plan.keys = plan.probed = plan.rules = plan.given = plan.writes = plan.strays = plan.messages = plan.failed = ()
+    plan.keys, plan.probed, plan.steps, plan.writes = NO_KEYS, NO_KEYS, NO_STEPS, NO_WRITES
+    plan.rules = plan.strays = plan.messages = plan.failed = ()
     return plan
+
+
+cdef list plans_for(const Slice* commands, Py_ssize_t count, int protocol, now_ms):
+    """Plan the commands of one request. Neighbours that a Run takes share a plan."""
+    cdef list plans = []
+    cdef Run run = Run.__new__(Run)
+    cdef Plan plan
+    cdef int64_t started_ms = now_ms
+    cdef Py_ssize_t at
+    for at in range(count + 1):
+        if at < count and run.take(commands[at], started_ms):
+            continue
+        if run.steps.used:
+            plan = new_plan(0, None)
+            plan.run, plan.keys, plan.probed, plan.protocol = run, run.keys, run.probed, protocol
+            plan.is_write, plan.is_overwrite = run.is_write, run.keys.used and not run.probed.used
+            plans.append(plan)
+            run = Run.__new__(Run) if at < count else None
+        if at < count:
+            plans.append(plan_of(bytes_of(&commands[at]), protocol, now_ms))
+    return plans
 
 
 cdef Plan plan_of(bytes command, int protocol, now_ms):
@@ -57,14 +89,18 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
     cdef bytes bare
     cdef list words
     cdef Plan plan
-    database, bare = unaddressed(absolute(command, now_ms))
-    if has_auto_id(bare):
+    cdef Slice whole = slice_of(command)
+    cdef bint is_marked = memchr(whole.p, MARK, whole.n) != NULL
+    database, bare = 0, command if id_of(&whole) == EVAL_ID else absolute(command, now_ms)
+    if is_marked:
+        database, bare = unaddressed(bare)
+    if has_auto_id(slice_of(bare)):
         bare = with_named_content(bare)
     found = framed_row(bare, len(bare), &scan)
     row, words = None if found == NULL else BY_ID[found.id], words_in(bare)
     plan = new_plan(database, [bare])
     plan.protocol = protocol
-    if RESERVED in bare and has_reserved_key(command):
+    if is_marked and RESERVED in bare and has_reserved_key(command):
         plan.commands, plan.reply, plan.protocol = [], error_line("reserved_key"), 0
     elif row is None or row.access != "write":
         if row is not None and row.name == "dyno:await":
@@ -77,9 +113,8 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
         add_script(plan, 0, words, database)
     else:
         plan.keys, plan.row, plan.words, plan.is_write = names_in(bare, &scan, found, database), row, words, True
-        plan.is_overwrite = row.conflict == "overwrite" and (
-            row.leader_if is None or len(words) == 3 or (len(words) == 5 and words[3] == b"PXAT"))
-        plan.probed = () if plan.is_overwrite else plan.keys
+        plan.is_overwrite = overwrites(found, bare, &scan)
+        plan.probed = NO_KEYS if plan.is_overwrite else plan.keys
     return plan
 
 
@@ -90,14 +125,18 @@ cdef bint has_reserved_key(bytes command) except -1:
     return RESERVED_PATTERN(command) is not None
 
 
-cdef list names_in(const char* p, RequestScan* scan, const CommandRow* row, int database):
+cdef Strings names_in(bytes command, RequestScan* scan, const CommandRow* row, int database):
     cdef KeyWalk walk
     cdef Span key
     cdef int64_t index
-    cdef list names = []
-    if walk_keys(&walk, p, scan, row) > 0:
+    cdef Slice whole = slice_of(command)
+    cdef Strings names = Strings.__new__(Strings)
+    if walk_keys(&walk, whole.p, scan, row) > 0:
         while walk_key(&walk, &key, &index):
-            names.append(named(database, p[key.off:key.off + key.len]) if database else p[key.off:key.off + key.len])
+            if database:
+                names.append(named(database, whole.p[key.off:key.off + key.len]))
+            else:
+                names.push(part_of(&whole, key.off, key.len), 0)
     return names
 
 
@@ -118,7 +157,8 @@ cdef int plan_transaction(Plan plan, list words) except -1:
     if how == transactions.UNWATCH:
         plan.commands, plan.protocol = [], 0
         return 0
-    plan.keys = plan.probed = [named(plan.database, key) for key in words[2:first]] if plan.database else words[2:first]
+    plan.keys = plan.probed = as_strings(
+        [named(plan.database, key) if plan.database else key for key in words[2:first]])
     plan.is_write = True
     if how == transactions.EVICTED:
         plan.commands, plan.protocol = [request_of([b"PING"])], 0
@@ -134,7 +174,7 @@ cdef int plan_transaction(Plan plan, list words) except -1:
     for at in range(len(plan.asked)):
         found = SCRIPT_OR_SELECT(plan.asked[at])
         if found is None:
-            if has_auto_id(plan.asked[at]):
+            if has_auto_id(slice_of(plan.asked[at])):
                 plan.asked[at] = with_named_content(plan.asked[at])
         elif found[1]:
             database = int(words_in(plan.asked[at])[1])
@@ -169,7 +209,11 @@ cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
             command, script.words = b"eval", [b"EVAL", text, *words[2:]]
             words = script.words
         if command == b"eval":
-            noted, script.name = script_probes.probing(words[1], script.database, position)
+            wrap = cached_probing if len(words[1]) <= CACHED_BYTES else probing
+            noted, script.name = wrap(words[1], script.database, position)
+            if not plan.rules:                      # the executor sends it by its text or by its name
+                script.noted = noted
+                continue
             words = script_notes.noting_wary(words, noted) if is_limited else [b"EVAL", noted, *words[2:]]
             plan.is_unjournalled |= is_limited  # its user may not write the position
         elif command == b"evalsha":

@@ -33,11 +33,6 @@ TRIAL: Final = (
 """These execute nothing, and get an error if the datastore would refuse the commands with which a script journals."""
 
 
-def with_journal(record: bytes) -> bytes:
-    """Return the stored form of a record with an empty journal."""
-    return JOURNAL_MARK + len(record).to_bytes(LENGTH_BYTES, "big") + record
-
-
 def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
     """Return the record of a stored position. It is a JournalledRecord if the journal is complete."""
     if stored.startswith(UNFINISHED_MARK):

@@ -1,49 +1,34 @@
-"""Redis, Valkey and the disk store as a replica's datastore: see datastore.interface.Datastore.
-
-A follower is an ordinary Redis, which expires and evicts keys on its own. So it checks what an entry expects:
-
-    the key did not exist at the leader      UNLINK before the entry
-    it existed, and can expire or be evicted EXISTS before the entry; if it is missing, the key is dirty
-    hash fields can expire                   HPEXPIRETIME behind the entry; see field_deadlines
-    a write has an expected reply            if the reply differs or is an error, the key is dirty
-"""
+"""Redis, Valkey and the disk store as a replica's datastore: see datastore.interface.Datastore."""
 
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.interface import FUNCTIONS, Applied, DatastoreTrouble, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.datastore.redis import elements
-from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
+from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
-from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
-from dynomite_mp.datastore.redis.per_write import (
-    about_each,
-    are_expected,
-    joined_strings,
-    split_name,
-    steps_of,
-    to_apply,
-)
+from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
-from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
-from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
-from dynomite_mp.datastore.redis.watches import FLUSH, Watches
+from dynomite_mp.datastore.redis.steps import about_each, split_name
+from dynomite_mp.datastore.redis.swaps import emptied_by
+from dynomite_mp.datastore.redis.transactions import Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
-from dynomite_mp.protocol.log.entries import EXPECT, MODIFY, OVERWRITE, RELOAD, RESERVED, Entry, Write
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_probes import Position
-from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
+from dynomite_mp.protocol.redis.script_rights import Rights
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CURSOR_BITS: Final = 4  # the database
@@ -60,7 +45,6 @@ TOO_LARGE: Final = (
     b"ERR its DUMP has %d bytes; shorten it, or raise proto-max-bulk-len and client-query-buffer-limit of all replicas"
 )
 UNREADABLE: Final = b"ERR the leader cannot read it: %b"
-REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 ROOM_SHARE: Final = 0.95
 
 
@@ -74,6 +58,8 @@ class RedisStore:
         self._owns = owns
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
+        self._applier = Applier(self._transactions, self._rights)
+        self.apply = self._applier.apply
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
         self._is_near_limit = self._is_on_disk = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
@@ -163,7 +149,7 @@ class RedisStore:
         is_mixed = NAME_MARK in b"".join(remove)  # it has keys of other databases
         steps = about_each(b"UNLINK", remove) if is_mixed else [(0, request(b"UNLINK", *keys)) for keys in groups]
         try:
-            replies = yield from self._write(steps, record)
+            replies = list((yield from self._applier.write(steps, record, False)))
         except Rejected as rejection:
             replies = list(rejection.replies.values())
         if failure := next(filter(is_error, replies), None):
@@ -179,83 +165,6 @@ class RedisStore:
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)
-
-    def _write(self, steps: Sequence[Step], record: bytes, writes: Sequence[Write] = ()) -> Job[list[bytes]]:
-        try:
-            return (yield from self._transactions.together(steps, record, 2))
-        except Full:
-            return (yield from self._transactions.forced(steps, record, may_flush=not all(one[2] for one in writes)))
-
-    # ---- entries
-
-    def apply(
-        self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
-    ) -> Job[Applied]:
-        applied = Applied()
-        if is_partial:
-            entries = [_single_key_writes(entry, applied) for entry in entries]
-        rejected: dict[bytes, int] = {}
-        while True:
-            applied.dirty, applied.replaced = dict(rejected), set()
-            writes, seqs = self._writes_of(entries, dirty, rejected, applied, is_partial or self.evicts)
-            if len(writes) > PAUSE_EVERY:
-                yield from self.pause()
-                yield from self._transactions.announce(len(writes))
-            try:
-                replies = yield from self._write(steps_of(writes), record, writes)
-                break
-            except Rejected as rejection:
-                for at, reply in rejection.replies.items():
-                    applied.refusal = trouble(reply).detail
-                    if not writes[at][2]:
-                        raise trouble(reply) from None
-                    for key in writes[at][2]:
-                        rejected.setdefault(key, seqs[at])
-        if not are_expected(writes, replies):
-            failed = Applied()
-            for write, seq, reply in zip(writes, seqs, replies, strict=True):
-                _note_reply(failed, write, seq, reply)
-            for key, seq in failed.dirty.items():
-                applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
-            applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
-        return applied
-
-    def _writes_of(
-        self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: Collection[bytes], applied: Applied,
-        checks_all: bool,
-    ) -> tuple[list[Write], list[int]]:  # fmt: skip
-        """What the datastore is sent, and the sequence number of each. Writes that are left out make keys dirty."""
-        writes: list[Write] = []
-        seqs: list[int] = []
-        found, replaced = applied.dirty, applied.replaced
-        for entry in entries:
-            own, are_commands = to_apply(entry, checks_all)
-            if are_commands and not (dirty or found):
-                writes += own
-                own = []
-            for write in own:
-                keys = write[2]
-                is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
-                if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
-                    replaced.update(key for key in keys if key in dirty)
-                    for key in keys:
-                        found.pop(key, None)
-                    writes.append(write)
-                elif write[0] == RELOAD or is_dirty:
-                    for key in keys:
-                        found.setdefault(key, entry.seq)
-                elif swapped := swapped_by(write):
-                    for key in in_others([*found, *(key for key in dirty if key not in replaced)], swapped):
-                        found.setdefault(key, entry.seq)
-                    applied.has_moved_keys = True
-                    writes.append(write)
-                elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
-                    rules, script = opened(write[3])
-                    writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
-                elif write[3]:
-                    writes.append(write)
-            seqs += [entry.seq] * (len(writes) - len(seqs))
-        return writes, seqs
 
     # ---- whole values
 
@@ -461,40 +370,7 @@ def _number(before: bytes, text: bytes) -> int:
     return int(found[1]) if found else 0
 
 
-def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
-    """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
-    writes = [part for operation in entry.operations for write in operation[4] for part in by_key(write)]
-    applied.has_moved_keys |= any(not write[2] and write[3] not in (b"", FLUSH) for write in writes)
-    return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
-
-
 def _failing(why: bytes) -> bytes:
     """Return a command that fails, in place of a value that cannot be sent. The replica that gets it reports the key
     and asks again later, and the leader goes on serving."""
     return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, why)
-
-
-def _replaces(write: Write) -> bool:
-    """Whether the write's keys end the same whatever they held before."""
-    return write[0] == OVERWRITE and REPLACING.match(write[3]) is not None
-
-
-def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
-    """A write that failed makes its keys dirty, and so does one that has read or moved a dirty key."""
-    kind, _, keys, _, expected, _ = write
-    if is_error(reply):
-        applied.refusal = trouble(reply).detail
-    elif swapped := swapped_by(write):
-        keys = tuple(in_others(applied.dirty, swapped))
-        applied.partial = [name for key in applied.partial for name in in_others([key], swapped) or [key]]
-    elif applied.dirty and _replaces(write):
-        for key in keys:
-            if applied.dirty.pop(key, None) is not None:
-                applied.partial = [one for one in applied.partial if one != key]
-        return
-    elif not (expected and reply != expected) and not any(key in applied.dirty for key in keys):
-        return
-    elif kind == EXPECT and reply == b":0\r\n":
-        applied.partial += keys
-    for key in keys:
-        applied.dirty.setdefault(key, seq)

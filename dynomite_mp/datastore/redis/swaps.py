@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.datastore.redis.per_write import split_name
+from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.transaction_commands import words_in

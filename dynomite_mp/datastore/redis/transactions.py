@@ -13,19 +13,20 @@ result, so the record is read behind it. A script has no WATCH, so it only repla
 
 import re
 from collections.abc import Sequence
-from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, Step, with_refusals
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
-from dynomite_mp.datastore.redis.per_write import in_turn
+from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.redis.framer import frame_requests
 from dynomite_mp.protocol.redis.refusals import fate
-from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
+from dynomite_mp.protocol.redis.replies import NULLS, elements_of, text_of
+from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_notes import calls_in
 
@@ -46,7 +47,6 @@ FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=\d+")
 SCRIPT: Final = re.compile(rb"\*\d+\r\n\$\d\r\nEVAL")
 NOTE_BYTES_LEAST: Final = 8  # of one call in a script's reply
 EXCHANGE_BYTES: Final = 8 << 20
-COMMAND_OF: Final = itemgetter(1)  # a step
 
 
 class Full(Exception):
@@ -73,7 +73,7 @@ class Transactions:
         self.key = RESERVED + shard.encode()
         self._watch = request(b"WATCH", self.key)
         self._end = EXEC + self._watch
-        self._protocol, self._databases = 2, ExistingDatabases()
+        self.reset()
         self._record: bytes | None = None  # the last one that was stored
         self._has_record = False  # the datastore had one when this connection last read or stored it
         self.is_redis_6 = False
@@ -88,12 +88,13 @@ class Transactions:
     def reset(self) -> None:
         """Takes note of a new connection."""
         self._protocol, self._databases = 2, ExistingDatabases()
+        self._tried = 1  # a bit for each database that exists
 
     def read_record(self) -> Job[bytes | None]:
         get = request(b"UNWATCH") + self._watch + request(b"GET", self.key)
         _, watched, record = yield Exchange(get, 3)
-        if is_error(watched) or is_error(record):
-            raise trouble(watched if is_error(watched) else record)
+        if _has_failed(watched) or _has_failed(record):
+            raise trouble(watched if _has_failed(watched) else record)
         self._has_record = record not in NULLS
         return text_of(record) if self._has_record else None
 
@@ -110,21 +111,25 @@ class Transactions:
     def together(
         self, steps: Sequence[Step], record: bytes | None, protocol: int = 0, is_stored: bool = False,
         is_timed: bool = False,
-    ) -> Job[list[bytes]]:  # fmt: skip
+    ) -> Job[Strings]:  # fmt: skip
         """One reply for each step. `is_stored`: a step stores the record. `is_timed`: the datastore's clock is checked
         behind it. Raises Full or Rejected."""
-        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
-        storing = request(b"SET", self.key, record, b"NX") if record and is_stored else self._storing(record)
-        steps, tail, tail_count = self._fitted(steps), storing + self._end, (3 if record else 2) + is_timed
+        sent = as_steps(steps)
+        missing: Sequence[int] = ()
+        if self.is_redis_6 or sent.databases() & ~self._tried:
+            steps, missing = yield from self._screened(sent)
+            sent = as_steps(self._fitted(steps))
+        tail = self._storing(record, b"NX" if is_stored else b"") + self._end
+        tail_count = (3 if record else 2) + is_timed
         tail, before_ms = (tail + TIME, self._own_clock.clock_ms()) if is_timed else (tail, 0)
         while True:
             if protocol and protocol != self._protocol:
                 yield from self._speak(protocol)
-            if sum(map(len, map(COMMAND_OF, steps))) <= EXCHANGE_BYTES:
-                payload, count, selects = in_turn(steps, MULTI, tail)
+            if sent.size_bytes <= EXCHANGE_BYTES:
+                payload, count, selects = in_turn(sent, MULTI, tail)
                 replies = yield Exchange(payload, 1 + count + tail_count)
             else:
-                replies, selects = yield from self._queue_in_parts(steps)
+                replies, selects = yield from self._queue_in_parts(list(sent))
                 replies += yield Exchange(tail, tail_count)
             if is_timed:
                 self._own_clock.check(replies.pop(), before_ms)
@@ -133,32 +138,37 @@ class Transactions:
             yield from self._require_eviction()
             if record is None:
                 yield from self._store_again()
-        if is_error(replies[-2]):
+        if _has_failed(replies[-2]):
             if self._has_record and (yield from self.read_record()) is None:
                 yield from self._require_eviction()
                 yield from self._store_again()
             raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
-        results = elements_of(replies[-2])
-        for at in (*selects, -1) if record else selects:
-            if is_error(results[at]):
-                raise trouble(results[at])
-        self.is_full, self._record = self.is_full and not record, record or self._record
+        return self._results(replies[-2], record, selects, missing)
+
+    def _results(self, reply: bytes, record: bytes | None, selects: list[int], missing: Sequence[int]) -> Strings:
+        results = elements_in(reply)
+        count = len(results) - bool(record)
+        for at in [*selects, count] if record else selects:
+            if _has_failed(results.string(at)):
+                raise trouble(results.string(at))
         if record:
-            self._has_record = True
-            results.pop()
-        return with_refusals(_without(results, selects), missing) if selects or missing else results
+            self.is_full, self._record, self._has_record = False, record, True
+        results = results.part(0, count)
+        if selects:
+            results = as_strings(_without(list(results), selects))
+        return as_strings(with_refusals(list(results), missing)) if missing else results
 
     def _queue_in_parts(self, steps: Sequence[Step]) -> Job[tuple[list[bytes], list[int]]]:
         """Begin a transaction in several exchanges, so that the io worker copies only one of them in each turn. Return
         the replies, and the places of the SELECTs among the commands."""
         replies, selects = (yield Exchange(MULTI, 1)), list[int]()
-        if is_error(replies[0]):
+        if _has_failed(replies[0]):
             raise trouble(replies[0])
         start = size_bytes = 0
         for end, (_, command) in enumerate(steps, 1):
             size_bytes += len(command)
             if size_bytes >= EXCHANGE_BYTES or end == len(steps):
-                payload, count, own = in_turn(steps[start:end], b"", b"")
+                payload, count, own = in_turn(as_steps(steps[start:end]), b"", b"")
                 selects += [len(replies) - 1 + at for at in own]
                 replies += yield Exchange(payload, count)
                 start, size_bytes = end, 0
@@ -171,13 +181,14 @@ class Transactions:
         if result in NULLS:
             yield from self._require_eviction()
             yield from self._store_again()
-        elif is_error(result):
+        elif _has_failed(result):
             raise trouble(result)
         self._counts = counts
 
     def _require_eviction(self) -> Job[None]:
         """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed."""
-        if self.evicts_record and (yield from self.read_record()) is None:
+        stored = (yield from self.read_record()) if self.evicts_record else b""
+        if stored is None:
             (evictions, flushes), self._counts = self._counts, (yield from self._read_counts())
             if evictions != self._counts[0] and flushes == self._counts[1]:
                 return
@@ -186,7 +197,7 @@ class Transactions:
     def _store_again(self) -> Job[None]:
         if self._record is not None:
             _, reply, _ = yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
-            self._has_record = not is_error(reply)
+            self._has_record = not _has_failed(reply)
 
     def note_counts(self) -> Job[None]:
         """To be called before the record is read."""
@@ -200,9 +211,10 @@ class Transactions:
 
     def attempt(
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool
-    ) -> Job[tuple[list[bytes] | None, dict[int, bytes]]]:
+    ) -> Job[tuple[Strings | None, dict[int, bytes]]]:
         """The same for the executor. Returns the replies, or None and the refusals; without any, it is full."""
-        yield from self.announce(len(steps))
+        if len(steps) > MANY_COMMANDS:
+            yield from self.announce(len(steps))
         try:
             replies = yield from self.together(steps, record, protocol, is_stored, self._own_clock.is_read)
         except Rejected as rejection:
@@ -212,31 +224,31 @@ class Transactions:
             if self.has_successor:
                 raise DatastoreTrouble("its datastore is out of memory, so a replica with room takes over") from None
             return None, {}
-        if sum(map(len, replies)) > MANY_COMMANDS * NOTE_BYTES_LEAST:
+        if replies.size_bytes > MANY_COMMANDS * NOTE_BYTES_LEAST:
             of_scripts = (reply for (_, asked), reply in zip(steps, replies, strict=True) if SCRIPT.match(asked))
             yield from self.announce(len(steps) + sum(map(calls_in, of_scripts)))
         return replies, {}
 
     def one_by_one(self, steps: Sequence[Step], protocol: int = 0) -> Job[list[bytes]]:
         """The same without a transaction and without a record."""
-        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
-        payload, count, selects = in_turn(steps, b"", b"")
+        sent, missing = yield from self._screened(steps)
+        payload, count, selects = in_turn(sent, b"", b"")
         yield from self._speak(protocol)
         return with_refusals(_without((yield Exchange(payload, count)), selects), missing) if count else []
 
     def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full. `may_flush`: this transaction may have
         removed the record itself."""
-        steps, missing = (steps, ()) if self._databases.has_all(steps) else (yield from self._databases.screened(steps))
+        steps, missing = yield from self._screened(steps)
         self.is_full, self.full_checks = True, FULL_CHECKS
         storing = self._storing(record, b"XX") if self._has_record and not may_flush else self._storing(record)
-        commands, _, selects = in_turn(self._fitted(steps), b"", storing)
+        commands, _, selects = in_turn(as_steps(self._fitted(steps)), b"", storing)
         yield from self._speak(2)
         _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
-        if is_error(reply):
+        if _has_failed(reply):
             raise trouble(reply)
         results = elements_of(reply)
-        if record and is_error(results[-1]):
+        if record and _has_failed(results[-1]):
             raise trouble(results[-1])
         if record and results[-1] in NULLS:
             yield from self._require_eviction()
@@ -245,13 +257,23 @@ class Transactions:
             self._record, self._has_record = record, True
         return with_refusals(_without(results, selects)[: len(steps)], missing)
 
+    def _screened(self, steps: Sequence[Step]) -> Job[tuple[Steps, Sequence[int]]]:
+        """Return the steps to send, and the places of those whose databases do not exist."""
+        sent = as_steps(steps)
+        if not sent.databases() & ~self._tried:
+            return sent, ()
+        steps, missing = yield from self._databases.screened(list(sent))
+        sent = as_steps(steps)
+        self._tried |= sent.databases()
+        return sent, missing
+
     def _fitted(self, steps: Sequence[Step]) -> Sequence[Step]:
         return [(database, for_redis_6(command)) for database, command in steps] if self.is_redis_6 else steps
 
     def _speak(self, protocol: int) -> Job[None]:
         if protocol and protocol != self._protocol:
             (reply,) = yield Exchange(request(b"HELLO", protocol), 1)
-            if is_error(reply):
+            if _has_failed(reply):
                 raise trouble(reply)
             self._protocol = protocol
 
@@ -261,8 +283,14 @@ class Transactions:
     def trouble(self, reply: bytes) -> DatastoreTrouble:
         return trouble(reply)
 
-    def _storing(self, record: bytes | None, *options: bytes) -> bytes:
-        return request(b"SET", self.key, record, *options) if record else b""
+    def _storing(self, record: bytes | None, option: bytes = b"") -> bytes:
+        if not record:
+            return b""
+        return request_of((b"SET", self.key, record, option) if option else (b"SET", self.key, record))
+
+
+def _has_failed(reply: bytes) -> bool:
+    return reply.startswith(b"-")
 
 
 def force(commands: bytes) -> bytes:
@@ -282,7 +310,7 @@ def _without(replies: list[bytes], places: list[int]) -> list[bytes]:
 
 
 def _why_not(queued: list[bytes], reply: bytes, steps: int) -> Exception:
-    refusals = {at: said for at, said in enumerate(queued) if is_error(said)}
+    refusals = {at: said for at, said in enumerate(queued) if _has_failed(said)}
     if b"OOM" in reply or any(said.startswith(b"-OOM") for said in refusals.values()):
         return Full()
     for at, said in refusals.items():

@@ -6,6 +6,7 @@
 cimport cython
 
 from dynomite_mp.protocol.frames cimport RequestScan
+from dynomite_mp.protocol.log.slices cimport slice_of
 
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE
 from dynomite_mp.datastore.redis.per_write import BY_ID, framed
@@ -70,7 +71,7 @@ cdef class WriteParser:
         """Reads only the command's name, which costs much less than to divide it."""
         cdef bytes command = write[3]
         cdef RequestScan scan
-        return self.by_id[framed(command, &scan)] if len(command) and len(write[2]) == 1 else self.other
+        return self.by_id[framed(slice_of(command), &scan)] if len(command) and len(write[2]) == 1 else self.other
 
     cdef Parsed divided(self, list words):
         cdef Parsed found = Parsed.__new__(Parsed)

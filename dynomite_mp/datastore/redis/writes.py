@@ -16,10 +16,12 @@ from typing import Final
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
-from dynomite_mp.datastore.redis.per_write import in_order, joins, plain_set, simple_writes, split_name
+from dynomite_mp.datastore.redis.per_write import add_blind, in_order, joining, simple_writes
 from dynomite_mp.datastore.redis.split_reads import split_by_key
+from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
 from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
+from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.protocol import max_value_bytes
 from dynomite_mp.protocol.redis import blocking, fragment, group_claims
 from dynomite_mp.protocol.redis.categories import may_hang
@@ -29,7 +31,7 @@ from dynomite_mp.protocol.redis.effects import effect
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys, frame_requests
 from dynomite_mp.protocol.redis.moves import moved
-from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line, is_error
+from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.protocol.redis.script_probes import KEYS_UNKNOWN, NO_KEYS
@@ -160,7 +162,7 @@ class Effects:
         `written` has the keys that it may have written if it is not in the table, and `state` is from script_probes.
         """
         row = row_of(words)
-        if is_error(reply):
+        if reply.startswith(b"-"):
             return
         if row is None:
             if state == KEYS_UNKNOWN:
@@ -240,7 +242,7 @@ class RedisCommands:
     """See datastore.interface.Commands."""
 
     ok = OK_LINE
-    joins = staticmethod(joins)
+    joining = staticmethod(joining)
     in_order = staticmethod(in_order)
 
     def error(self, name: str) -> bytes:
@@ -280,8 +282,8 @@ class RedisCommands:
     def writes_stream(self, command: bytes) -> bool:
         return STREAM_COMMAND.match(command) is not None
 
-    def blind(self, command: bytes, now_ms: int) -> list[Write] | None:
-        return plain_set(command) or self._blind(command, now_ms)
+    def blind(self, commands: Strings, now_ms: int, writes: Writes) -> int:
+        return add_blind(commands, now_ms, writes, self._blind)
 
     def _blind(self, command: bytes, now_ms: int) -> list[Write] | None:
         if len(command) > BLIND_BYTES_MOST or b"set" not in command[:20].lower() or RESERVED in command:

@@ -4,8 +4,10 @@
       Operation  one command, transaction or script of a client, with its request id and its reply
         Write    one command that makes an equal datastore equal again
 
-Writes and operations are plain tuples, because a leader makes several for each request. An entry is encoded once, and
-the same bytes go to the log file and to the followers. docs/internals/replication.md has the terms.
+An entry is encoded once, and the same bytes go to the log file and to the followers. In the steady state its keys and
+writes are slices (slices.pyx). `entry_of` makes tuples of them.
+
+docs/internals/replication.md has the terms.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,6 +15,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgpack  # type: ignore[import-untyped]
+
+from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.records import compile_constructors
 
 RESERVED: Final = b"\xffdyno:log:"
 """Keys with this prefix belong to the log. Clients do not see them."""
@@ -83,17 +88,7 @@ class Entry(NamedTuple):
     """With several datacenters: all their shards that overlap this one get it, even if no write is for them."""
 
 
-PACKER_BYTES: Final = 1 << 20
-_PACKERS: Final[list[Any]] = []  # making one costs more than packing a small entry
-
-
-def pack(value: Any) -> bytes:
-    packer = _PACKERS.pop() if _PACKERS else msgpack.Packer()
-    packed: bytes = packer.pack(value)
-    if len(packed) <= PACKER_BYTES:  # it keeps its buffer
-        _PACKERS.append(packer)
-    return packed
-
+compile_constructors(Entry)
 
 unpack: Final[Callable[[bytes | bytearray], Any]] = partial(msgpack.unpackb, use_list=False, strict_map_key=False)
 

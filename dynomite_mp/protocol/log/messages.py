@@ -1,19 +1,17 @@
 """The messages of the replication log. docs/internals/replication.md has the table of who sends which.
 
-A frame between two nodes is a msgpack array: the sender, and the messages of one turn of the event loop. Each
-message is its index in MESSAGES, its shard and its fields. Between datacenters a frame may be compressed
-with zlib. The protocol tolerates loss, duplication and reordering.
+framing.py puts them into frames. The protocol tolerates loss, duplication and reordering.
 
 A later release may append fields with defaults and append messages; a reader ignores those that it does not know.
 """
 
-import struct
-import zlib
 from collections.abc import Sequence
 from enum import IntEnum
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import START, Position, Write, pack, unpack
+from dynomite_mp.protocol.log.entries import START, Position, Write
+from dynomite_mp.protocol.log.records import Request, compile_constructors
 
 VERSION: Final = 2
 """Of the protocol. Release 0.3.0 has version 1, which ends with Touch and with `Status.is_founder`."""
@@ -41,14 +39,6 @@ AT_EVERY_DATACENTER: Final = 2
 Page = tuple[bool, Sequence[Write]]
 """Of a sync from a leader of release 0.3.0: whether it is the last one, and whole values."""
 
-Request = tuple[int, int, int, int, Any, int, int]
-"""Number, kind, level, the client's protocol version, payload, the highest sequence number that
-its sender knew to be committed, and for BLIND and REMOTE its timestamp. In place of the protocol version, REMOTE has
-the number of the entry that was sent before it, or 0, and BLIND has the uncertainty of its timestamp."""
-
-Asked = tuple[str, int, Request]
-"""The node that has sent a request, its origin, and the request."""
-
 
 class Role(IntEnum):
     """Which requests a replica takes."""
@@ -58,6 +48,7 @@ class Role(IntEnum):
     LEADER = 2
 
 
+@lru_cache(1024)  # so that compiled callers run no interpreted code
 def role_of(term: int) -> Role:
     """Return the role with that term. An isolated leader draws a negative one, so that it can never be an epoch."""
     return Role.LEADER if term > 0 else Role.ISOLATED_LEADER if term else Role.FOLLOWER
@@ -445,40 +436,7 @@ MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, LogInfo, Append, Ack, Fetch, Values, Requests, Replies, Touch,
     Part, Receipt, Inquiry, Held, Decide, Busy, RemoteFetch, RemoteValues,
 )  # fmt: skip
-COMPRESSED_BYTES_LEAST: Final = 128
-ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
-HEAD: Final = struct.Struct(">BI")  # of msgpack's array 32 (0xDD) and bin 32 (0xC6)
-INDEX: Final = {kind: index for index, kind in enumerate(MESSAGES)}
-
-
-def frame_of(sender: str, messages: Sequence[tuple[str, Message]]) -> bytes:
-    return pack((sender, [(INDEX[type(message)], shard, message) for shard, message in messages]))
-
-
-def pieces_of(sender: str, shard: str, append: Append) -> list[bytes]:
-    """Return the frame of one message in pieces, so that its entries are not copied."""
-    head = b"\x92%b\x91\x93%b%b" % (pack(sender), pack(INDEX[Append]), pack(shard))
-    head += HEAD.pack(0xDD, len(append)) + b"".join(map(pack, append[:2])) + HEAD.pack(0xDD, len(append.entries))
-    entries = (piece for entry in append.entries for piece in (HEAD.pack(0xC6, len(entry)), entry))
-    return [head, *entries, b"".join(map(pack, append[3:]))]
-
-
-def compressed(frame: bytes) -> bytes:
-    """For a link between datacenters. A frame that does not get smaller stays as it is."""
-    smaller = zlib.compress(frame, 1) if len(frame) >= COMPRESSED_BYTES_LEAST else frame
-    return smaller if len(smaller) < len(frame) else frame
-
-
-def opened(frame: bytes | bytearray) -> tuple[str, list[tuple[str, Message]]]:
-    """The sender of a frame, and its messages with their shards."""
-    sender, rows = unpack(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame)
-    messages = []
-    for index, shard, fields in rows:
-        if index < len(MESSAGES):
-            kind = MESSAGES[index]
-            is_whole = len(fields) == len(kind._fields)  # then its constructor has nothing to do
-            messages.append((shard, tuple.__new__(kind, fields) if is_whole else known(kind, fields)))
-    return sender, messages
+compile_constructors(*MESSAGES, Status)
 
 
 def known(kind: Any, fields: Sequence[Any]) -> Any:

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import Operation, Position, Write, pack, unpack
+from dynomite_mp.protocol.log.entries import Operation, Position, Write, unpack
 from dynomite_mp.protocol.log.messages import known
+from dynomite_mp.protocol.log.packing import pack
 
 Epoch = tuple[int, str]
 """Of a proposal: a number, and the node that has made it."""

@@ -4,6 +4,7 @@ import base64
 import re
 from typing import Final, NamedTuple
 
+from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.redis.requests import request
 
 NOT_IN_A_LINE: Final = re.compile(rb"[ \n\0]")
@@ -15,6 +16,9 @@ class Item(NamedTuple):
     flags: int
     expiry: int
     """Unix time in seconds, or 0 for never, as in a request."""
+
+
+compile_constructors(Item)
 
 
 def line_of(name: bytes, key: bytes, *words: bytes, is_binary: bool = False) -> bytes:

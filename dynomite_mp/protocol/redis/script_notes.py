@@ -21,7 +21,7 @@ import msgpack  # type: ignore[import-untyped]
 from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.function_scripts import LINES_BEHIND, READ_ONLY, function_of
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, is_error, text_of
-from dynomite_mp.protocol.redis.transaction_commands import note_calls
+from dynomite_mp.protocol.redis.transaction_commands import note_calls, reply_of
 from dynomite_mp.protocol.redis.transactions import Done
 
 READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read") | {b"ping", b"echo", b"time"}
@@ -30,7 +30,6 @@ TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|getfenv|loadstring|load)\b")
 NOTE_HEAD: Final = re.compile(rb"[\x91-\x9f][\xa3-\xb4][A-Za-z]{3}")  # an array that begins with a command's name
 CACHED_BYTES: Final = 64 * 1024
-EXACT_MOST: Final = 1 << 53
 IS_WHOLE: Final = b'assert(loadstring(table.remove(ARGV), "@user_script")) '
 
 
@@ -194,15 +193,7 @@ def opened(done: Done, text: bytes, reply: bytes, protocol: int, now_ms: int) ->
     if notes := text_of(notes):
         _note_calls(done, notes, now_ms)
     done.has_returned = len(result) < 2
-    return _result(text, result, protocol)
-
-
-def notes_and_reply(text: bytes, name: bytes, reply: bytes, protocol: int) -> tuple[list[Any], bytes]:
-    """Decode the reply to the wrapped script `name`. Return each note's words and value in turn, and the reply."""
-    if is_error(reply):
-        return [], reply.replace(name, name_of(text))
-    notes, *result = elements_of(reply)
-    return list(_unpacked(text_of(notes))), result[0] if len(result) == 1 else _result(text, result, protocol)
+    return result_of(text, result, protocol)
 
 
 def calls_in(reply: bytes) -> int:
@@ -210,7 +201,8 @@ def calls_in(reply: bytes) -> int:
     return len(NOTE_HEAD.findall(reply))
 
 
-def _result(text: bytes, result: list[bytes], protocol: int) -> bytes:
+def result_of(text: bytes, result: list[bytes], protocol: int) -> bytes:
+    """Return the client's reply from the elements behind the notes."""
     if len(result) < 2:
         return result[0] if result else encode_reply(None, protocol)
     message = text_of(result[0]).replace(b"\r", b" ").replace(b"\n", b" ")
@@ -238,19 +230,3 @@ def _note_calls(done: Done, notes: bytes, now_ms: int) -> None:
     selected = done.selected
     note_calls(done, _unpacked(notes), reply_of, now_ms)
     done.select(selected)  # a script's SELECT ends with the script
-
-
-def reply_of(value: Any) -> bytes:
-    """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
-    if type(value) in (int, float):  # Lua has rounded a large integer, so no replica may be expected to give it
-        return b":%d\r\n" % value if -EXACT_MOST < value < EXACT_MOST else b",%d\r\n" % value
-    if isinstance(value, list):
-        return b"*%d\r\n%b" % (len(value), b"".join(map(reply_of, value)))
-    if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
-        ((kind, inner),) = value.items()
-        if kind == b"map" and isinstance(inner, dict):
-            return b"%%%d\r\n%b" % (len(inner), b"".join(reply_of(key) + reply_of(inner[key]) for key in inner))
-        if kind == b"ok":
-            return b"+%b\r\n" % inner
-        return reply_of(list(inner) if isinstance(inner, dict | list) else str(inner).encode())
-    return encode_reply(None if value is False else value, 2)

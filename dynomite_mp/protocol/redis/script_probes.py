@@ -10,13 +10,12 @@ Invariant: a script writes no key that is neither declared nor journalled, unles
 """
 
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Final, NamedTuple
 
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.script_guard import HIDING, lua_text
-from dynomite_mp.protocol.redis.script_notes import CACHED_BYTES, QUOTED, name_of, one_line, wrapped
+from dynomite_mp.protocol.redis.script_notes import QUOTED, name_of, one_line, wrapped
 
 # The notes that are no calls
 PROBE: Final = b"dyno:pttl"  # a key, with the reply of PTTL
@@ -121,11 +120,6 @@ class Position(NamedTuple):
 
 def probing(text: bytes, database: int, position: Position) -> tuple[bytes, bytes]:
     """Return the wrapped script and its name."""
-    return (_probing if len(text) <= CACHED_BYTES else _probing.__wrapped__)(text, database, position)
-
-
-@lru_cache(256)
-def _probing(text: bytes, database: int, position: Position) -> tuple[bytes, bytes]:
     named: Sequence[bytes] = sorted({word for word in QUOTED.findall(text) if KEY_COUNTS.get(word.lower()) is not None})
     counts = b",".join(b"%b=%d" % (word, KEY_COUNTS[word.lower()] or 0) for word in named)
     is_only_shard = b"true" if position.is_only_shard else b"false"

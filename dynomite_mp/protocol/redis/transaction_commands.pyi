@@ -18,3 +18,4 @@ def note_write(done: Done, database: int, asked: bytes, reply: bytes, now_ms: in
 
 def note_calls(done: Done, calls: Iterator[Any], reply_of: Callable[[Any], bytes], now_ms: int) -> None:
     """Record a script's calls. `calls` yields the words of each successful call, then its reply in Lua form."""
+def reply_of(value: object) -> bytes: ...

@@ -174,3 +174,22 @@ cdef list requests_within(Buf* joined):
         requests.append(buf_ptr(joined)[at:at + s.pos])
         at += s.pos
     return requests
+
+
+def reply_of(value):
+    """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
+    if type(value) is int or type(value) is float:
+        # Lua has rounded a large integer, so no replica may be expected to give it.
+        return (b":%d\r\n" if abs(value) < 1 << 53 else b",%d\r\n") % value
+    if isinstance(value, bytes):
+        return b"$%d\r\n%b\r\n" % (len(value), value)
+    if isinstance(value, list):
+        return b"*%d\r\n%b" % (len(value), b"".join([reply_of(one) for one in value]))
+    if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
+        (kind, inner), = value.items()
+        if kind == b"map" and isinstance(inner, dict):
+            return b"%%%d\r\n%b" % (len(inner), b"".join([reply_of(key) + reply_of(inner[key]) for key in inner]))
+        if kind == b"ok":
+            return b"+%b\r\n" % inner
+        return reply_of(list(inner) if isinstance(inner, (dict, list)) else str(inner).encode())
+    return b":1\r\n" if value else b"$-1\r\n"

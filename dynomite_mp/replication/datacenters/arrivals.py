@@ -23,7 +23,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dynomite_mp.datastore.interface import Executed, Job
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     EXPECT,
     FROM_REMOTE,
@@ -35,10 +36,10 @@ from dynomite_mp.protocol.log.entries import (
     REPLAY,
     WANTED,
     Write,
-    pack,
     remembered,
     unpack,
 )
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime

@@ -26,16 +26,8 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
 )
-from dynomite_mp.protocol.log.messages import (
-    AWAIT,
-    Asked,
-    CatchingUp,
-    RemoteFetch,
-    RemoteStatus,
-    RemoteValues,
-    Replies,
-    Request,
-)
+from dynomite_mp.protocol.log.messages import AWAIT, CatchingUp, RemoteFetch, RemoteStatus, RemoteValues, Replies
+from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, NOTICE, CatchUp
@@ -317,12 +309,12 @@ class Exchange:
     # ---- merging
 
     def hold(self, asked: Asked) -> None:
-        if asked[2][1] == AWAIT:
+        if asked.request.kind == AWAIT:
             self._awaiting.append(asked)
-        elif place_of(asked[1]) in self._by_place:
-            _, origin, (number, _, _, previous, *_) = asked
+        elif place_of(asked.origin) in self._by_place:
+            origin, number, previous = asked.origin, asked.request.number, asked.request.protocol
             merged, held = self._copy.origins.get(origin, 0), self._held.get(origin)
-            last = max(merged, self._released.get(origin, 0), held[-1][2][0] if held else 0)
+            last = max(merged, self._released.get(origin, 0), held[-1].request.number if held else 0)
             if number <= merged:
                 self._repeated.append(asked)
             elif previous <= last < number:  # otherwise it is here already, or was sent before this shard lost data
@@ -344,15 +336,15 @@ class Exchange:
             is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= position[1]
             return not is_coming or self._copy.origins.get(origin, 0) >= position[1]
 
-        ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one[2][4])], []
-        self._awaiting = [one for one in self._awaiting if not has(one[2][4])]
+        ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one.request.payload)], []
+        self._awaiting = [one for one in self._awaiting if not has(one.request.payload)]
         is_open = self._fork is None and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
         for origin, held in list(self._held.items()) if is_open else ():
             mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
-            while held and room > 0 and self._may_merge(origin, held[0][2], mine, has):
+            while held and room > 0 and self._may_merge(origin, held[0].request, mine, has):
                 ready.append(held.popleft())
-                self._released[origin] = ready[-1][2][0]
-                room -= len(ready[-1][2][4][0])
+                self._released[origin] = ready[-1].request.number
+                room -= len(ready[-1].request.payload[0])
             if not held:
                 del self._held[origin]
         return ready
@@ -364,7 +356,7 @@ class Exchange:
         return SLICE_WRITES if self._copy.origins.get(origin, 0) >= self._released.get(origin, 0) else 0
 
     def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[Sequence[int]], bool]) -> bool:
-        if request[0] <= self._copy.origins.get(origin, 0):
+        if request.number <= self._copy.origins.get(origin, 0):
             return True
         seen = self._vector(origin, request)
         if not all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0)):
@@ -372,7 +364,8 @@ class Exchange:
         return not _has_writes(request) or self.history.is_ready(place_of(origin), seen)
 
     def _vector(self, origin: int, request: Request) -> Seen:
-        return {**self._positions.shared(place_of(origin), request[4][3], place_of(origin)), origin: request[0]}
+        place = place_of(origin)
+        return {**self._positions.shared(place, request.payload[3], place), origin: request.number}
 
     def arrivals(self, origin: int, request: Request) -> Job[Arrivals | None]:
         """For a transaction from this request on. None: the request has no writes, so the window need not be read."""
@@ -389,7 +382,8 @@ class Exchange:
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
     ) -> Job[Sequence[Merged]]:
         """`origins` are those of the transaction, and get the state of a sync."""
-        number, _, _, _, (writes, present, absent, seen, page, moves), _, clock = request
+        number, clock = request.number, request.timestamp
+        writes, present, absent, seen, page, moves = request.payload
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
         origins |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): clock}
         self._clock = max(self._clock, clock)
@@ -460,4 +454,4 @@ class Exchange:
 
 
 def _has_writes(request: Request) -> bool:
-    return bool(request[4][0]) or request[4][4] is not None
+    return bool(request.payload[0]) or request.payload[4] is not None

@@ -9,7 +9,6 @@ Invariant: after writes have failed over, this node sends the shard's leader no 
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol
 
@@ -84,7 +83,8 @@ class Forwarding:
             self._env.host.reply(pending.askers[0], reply)
 
         if reply == MOVED:
-            self._moved.append(replace(pending, number=0))
+            pending.number = 0
+            self._moved.append(pending)
         elif after and self._local.leader:
             deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
             self._local.enqueue(Pending(AWAIT, AT_ANY, 0, after, deadline_ms=deadline_ms, then=give))
@@ -150,7 +150,8 @@ class Forwarding:
             for at, (group, command) in enumerate(parts):
                 then = partial(self._on_part, asker, merged, replies, at)
                 part = Pending(READ, pending.level, pending.protocol, command, deadline_ms=pending.deadline_ms)
-                led[group][0].enqueue(replace(part, then=then))
+                part.then = then
+                led[group][0].enqueue(part)
         return True
 
     def _on_part(

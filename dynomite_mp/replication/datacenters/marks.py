@@ -18,9 +18,9 @@ from dynomite_mp.protocol.log.entries import (
     RESTATE,
     WANTED,
     Entry,
-    pack,
     unpack,
 )
+from dynomite_mp.protocol.log.packing import pack
 
 FLOOR_KEY: Final = RESERVED + b"floor"
 """The row of the table whose `contains` is what the shard had merged when the table began."""

@@ -18,9 +18,9 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Write,
     entry_of,
-    pack,
 )
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, RemoteStatus, Replies, known
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot

@@ -16,9 +16,10 @@ from collections import deque
 from dynomite_mp.replication.datacenters.marks import Marks
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE,
-    WANTED, pack, remembered, unpack,
+    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY,
+    RESTATE, WANTED, remembered, unpack
 )
+from dynomite_mp.protocol.log.packing import pack
 
 cdef extern from "Python.h":
     void PyObject_GC_UnTrack(void* value)

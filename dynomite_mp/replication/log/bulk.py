@@ -17,19 +17,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.protocol.log.messages import (
-    Append,
-    Held,
-    Inquiry,
-    Message,
-    Part,
-    Receipt,
-    Replies,
-    Requests,
-    Values,
-    frame_of,
-    pieces_of,
-)
+from dynomite_mp.protocol.log.framing import frame_of, pieces_of
+from dynomite_mp.protocol.log.messages import Append, Held, Inquiry, Message, Part, Receipt, Replies, Requests, Values
 from dynomite_mp.replication.log.ports import Limits
 
 ENTRIES, REQUESTS, REPLIES, VALUES = range(4)

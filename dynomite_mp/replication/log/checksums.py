@@ -3,14 +3,13 @@
 import zlib
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import pack, unpack
+from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.packing import pack
 
 MARK: Final = b"\xc1"
 """Begins a small file that has a checksum. No msgpack value begins so, and the files of format 1 are plain msgpack."""
 
-
-def checksum_of(content: bytes | memoryview) -> int:
-    return zlib.crc32(content)
+checksum_of: Final = zlib.crc32
 
 
 def is_intact(content: bytes | memoryview, checksum: int) -> bool:

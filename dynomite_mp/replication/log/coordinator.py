@@ -13,10 +13,8 @@ Invariants:
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import unpack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -30,6 +28,8 @@ from dynomite_mp.protocol.log.messages import (
     Status,
     known,
 )
+from dynomite_mp.protocol.log.slices import Strings, as_strings
+from dynomite_mp.protocol.log.unpacking import strings_in
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox import Outbox
@@ -45,7 +45,7 @@ GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refuse
 class Coordinator:
     """`statuses()` gives those of the shard's replicas that are reachable.
 
-    `far` are the coordinators of the other datacenters' shards, which have no `outboxes`.
+    `remote` are the coordinators of the other datacenters' shards, which have no `outboxes`.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class Coordinator:
         records = None if self._is_remote else env.host.disk(shard).records("outbox")
         self.outbox = Outbox(env, shard.name, self._stream, outboxes, records)
         self._commands = env.host.commands
-        self._shape: tuple[bool, int, int] | None = None  # of the last request of this turn, if others can join it
+        self._open: Pending | None = None  # the last request of this turn, if others can join it
         self._status: Status | None = None  # of the leader
         self._since = 0
         self._term = 0  # of the last leader
@@ -91,10 +91,9 @@ class Coordinator:
     def is_idle(self) -> bool:
         return not (self._stream.sent or self._stream.unsent or self.outbox.earlier)
 
-    @property
     def can_send(self) -> bool:
         """Whether the first request that waits may go now."""
-        if not self._stream.unsent or self._status is None or any(self.outbox.earlier):
+        if not self._stream.unsent or self._status is None or (self.outbox.earlier and any(self.outbox.earlier)):
             return False
         if self.forwarding is not None and self._is_held():
             return False
@@ -110,73 +109,65 @@ class Coordinator:
     # ---- requests
 
     def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
-        """`token`: that of its key, or -1 if it has several. Similar requests of one turn are sent as one."""
-        if is_write and self.forwarding is not None and self.forwarding.take_write(asker, command, level, protocol):
-            return
-        if level == AT_ANY and token >= 0 and is_write and self._take_blind([asker], [command], [token]):
-            return
+        """`token`: that of its key, or -1 if it has several."""
         if level == AT_ANY and token >= 0 and not is_write and self.outbox.answer(asker, command, token, protocol):
             return
-        self._queue(asker, command, is_write, level, protocol)
+        commands = Strings()
+        commands.append(command, token)
+        self.submit_all([asker], commands, is_write, level, protocol)
 
-    def _queue(self, asker: Any, command: bytes, is_write: bool, level: int, protocol: int) -> None:
-        shape, unsent = (is_write, level, protocol), self._stream.unsent
-        joins = self._status is not None and self._commands.joins(command)
-        if joins and shape == self._shape and len(unsent[-1].askers) < RUN_MOST:
-            pending = unsent[-1]
-            if len(pending.askers) == 1:
-                pending.payload = [pending.payload]
-            pending.payload.append(command)
-            pending.askers.append(asker)
+    def submit_all(self, askers: list[Any], commands: Strings, is_write: bool, level: int, protocol: int) -> None:
+        """Each command has its token as its number. Similar requests of one turn are sent as one."""
+        if is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level):
+            for at in range(len(askers)):
+                if not self.forwarding.take_write(askers[at], commands.string(at), level, protocol):
+                    self._queue([askers[at]], commands.part(at, at + 1), WRITE, level, protocol)
         else:
-            pending = Pending(WRITE if is_write else READ, level, protocol, command, [asker])
-            pending.deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
-            unsent.append(pending)
-            self._shape = shape if joins else None
-        pending.barrier = self._outboxes.serial if is_write else 0
+            self._queue(askers, commands, WRITE if is_write else READ, level, protocol)
 
-    def submit_all(
-        self, askers: list[Any], commands: list[bytes], tokens: list[int], is_write: bool, level: int, protocol: int
-    ) -> None:
-        """Does the same as `submit` for each of several requests, at a fraction of the cost if all can be joined."""
-        taken = self.take_overwrites(askers, commands, tokens) if is_write and level == AT_ANY else 0
-        is_run = len(askers) > 1 and not taken and self._status is not None and (is_write or level != AT_ANY)
-        is_run = is_run and all(map(self._commands.joins, commands))
-        if not is_run or (is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level)):
-            # After a write that is not blind, no later one is.
-            is_plain = self.forwarding is None and (is_write or level != AT_ANY)
-            for at in range(taken, len(askers)):
-                if is_plain:
-                    self._queue(askers[at], commands[at], is_write, level, protocol)
-                else:
-                    self.submit(askers[at], commands[at], tokens[at], is_write, level, protocol)
-            return
-        deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
-        for at in range(0, len(askers), RUN_MOST):
-            run = commands[at : at + RUN_MOST]
-            payload, own = run if len(run) > 1 else run[0], askers[at : at + RUN_MOST]
-            self.enqueue(Pending(WRITE if is_write else READ, level, protocol, payload, own, deadline_ms=deadline_ms))
+    def _queue(self, askers: list[Any], commands: Strings, kind: int, level: int, protocol: int) -> None:
+        """After a write that is not blind, no later one is."""
+        start = joined_end = self._take_blind(askers, commands) if kind == WRITE and level == AT_ANY else 0
+        while start < len(askers):
+            if start >= joined_end and self._status is not None:
+                joined_end = start + self._commands.joining(commands, start)
+            pending = self._open if start < joined_end else None
+            if pending is None or pending.kind != kind or pending.level != level or pending.protocol != protocol:
+                end = start + 1
+                pending = Pending(kind, level, protocol, commands.string(start), [askers[start]])
+                pending.deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
+                self._stream.unsent.append(pending)
+            else:
+                end = min(joined_end, start + RUN_MOST - len(pending.askers))
+                if len(pending.askers) == 1:
+                    pending.payload = as_strings([pending.payload])
+                pending.payload.extend(commands.part(start, end))
+                pending.askers += askers[start:end]
+            pending.barrier = self._outboxes.serial if kind == WRITE else 0
+            self._open = pending if start < joined_end and len(pending.askers) < RUN_MOST else None
+            start = end
 
-    def take_overwrites(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
+    def take_overwrites(self, askers: list[Any], commands: Strings) -> int:
         """Of writes at DC_ONE, puts the first ones into the outbox while they are blind. Returns their number."""
-        if -1 in tokens:
-            commands = commands[: tokens.index(-1)]
         if self.forwarding is not None and self.forwarding.takes_any(commands, AT_ANY):
             return 0
-        return self._take_blind(askers, commands, tokens)
+        return self._take_blind(askers, commands)
 
     def enqueue(self, pending: Pending) -> None:
-        self._shape, pending.barrier = None, self._outboxes.serial if pending.kind == WRITE else 0
+        self._open, pending.barrier = None, self._outboxes.serial if pending.kind == WRITE else 0
         self._stream.unsent.append(pending)
 
-    def _take_blind(self, askers: list[Any], commands: list[bytes], tokens: list[int]) -> int:
-        if self._stream.unsent:
+    def _take_blind(self, askers: list[Any], commands: Strings) -> int:
+        count = 0
+        while count < len(askers) and commands.number(count) >= 0:
+            count += 1
+        if not count or self._stream.unsent:
             return 0
         if self.outbox.run is None:
             is_open = self._status is not None and not (self._status.is_full or self.outbox.earlier)
             if not is_open or self._is_sole_elsewhere or self._is_held():
                 return 0
-        return self.outbox.take(askers, commands, tokens, self._since)
+        return self.outbox.take(askers, commands.part(0, count), self._since)
 
     def flush(self) -> None:
         """Sends what has come in this turn."""
@@ -185,11 +176,11 @@ class Coordinator:
             for pending in self.forwarding.fail_back():
                 stream.take(pending)
                 stream.is_due = True
-        if not (outbox.run or stream.unsent or stream.is_due or outbox.earlier):
+        if outbox.run is None and not (stream.is_due or outbox.earlier or stream.unsent):
             return
-        self._shape, fresh = None, outbox.log()
+        self._open, fresh = None, outbox.log()
         outbox.send_earlier()
-        while self._status is not None and self.can_send:
+        while self._status is not None and self.can_send():
             pending = stream.unsent.popleft()
             if pending.level == AT_ANY or _can_commit(self._status, pending.level):
                 pending.since = self._since
@@ -229,12 +220,13 @@ class Coordinator:
 
     def _withdraw_sent(self) -> None:
         """Later requests are about to fail over, so these must not be sent again behind them. Reads fail over too."""
-        stream, self._shape = self._stream, None
+        stream, self._open = self._stream, None
         for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
             self._give_up(pending)
         for pending in reversed([one for one in stream.sent.values() if one.kind == READ]):
             del stream.sent[pending.number]
-            stream.unsent.appendleft(replace(pending, number=0))
+            pending.number = 0
+            stream.unsent.appendleft(pending)
 
     def _reply_all(self, pending: Pending, reply: bytes) -> None:
         if pending.then is not None:
@@ -246,7 +238,7 @@ class Coordinator:
 
     def on_replies(self, sender: str, message: Replies) -> None:
         for stream in (self._stream, *self.outbox.earlier):
-            if stream.origin == message.origin and (sender, message.term) == (stream.leader, stream.term):
+            if stream.origin == message.origin and sender == stream.leader and message.term == stream.term:
                 self._since = message.commit
                 self._unmerged_at = sender if message.is_early else self._unmerged_at
                 self._set_in_sync(message.in_sync)
@@ -266,14 +258,13 @@ class Coordinator:
                 stream.on_held(message)
 
     def _done(self, pending: Pending, reply: bytes | None) -> None:
-        if pending.tokens is not None:
+        if pending.kind == BLIND:
             self.outbox.confirm(pending)
         elif reply is None or len(pending.askers) <= 1:
             self._reply_all(pending, self._commands.error("outcome_unknown") if reply is None else reply)
         else:
-            askers, pending.askers, give = pending.askers, [], self._host.reply
-            for asker, own in zip(askers, unpack(reply), strict=True):
-                give(asker, own)
+            askers, pending.askers = pending.askers, []
+            self._host.reply_all(askers, strings_in(reply))
 
     # ---- the leader
 
@@ -322,12 +313,13 @@ class Coordinator:
             self._host.allow_reads(self.shard, members)
 
     def tick(self) -> None:
-        stream, now_ms, self._shape = self._stream, self._env.now_ms, None
+        stream, now_ms, self._open = self._stream, self._env.now_ms, None
         if self.forwarding is not None:
             self.forwarding.tick()
         stream.tick()
         self.outbox.tick()
-        self.given_up.forget(now_ms - self._env.limits.timeout_ms)
+        if self.given_up.noted:
+            self.given_up.forget(now_ms - self._env.limits.timeout_ms)
         expired = []
         for pending in stream.sent.values():
             if pending.kind != BLIND:

@@ -14,6 +14,7 @@ from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESERVED, SEQ_BITS, START, Entry, Position, entry_of
 from dynomite_mp.protocol.log.messages import Role, role_of
+from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.ports import Change, Disk
@@ -33,7 +34,10 @@ KEYS_OF: Final = itemgetter(2)  # a write
 
 def may_write_any_key(entry: Entry) -> bool:
     """A flush names no key, and neither does a script whose effect is unknown."""
-    return not all(all(map(KEYS_OF, operation[4])) for operation in entry.operations)
+    for _, _, _, _, writes, _ in entry.operations:
+        if writes.has_keyless if type(writes) is Writes else not all(map(KEYS_OF, writes)):
+            return True
+    return False
 
 
 class EntryLog:

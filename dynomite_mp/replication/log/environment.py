@@ -1,11 +1,11 @@
 """What the parts of one node's log share: its name, its time, its peers, and the messages of the current turn."""
 
-from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS
-from dynomite_mp.protocol.log.messages import Busy, Message, Relay, frame_of
+from dynomite_mp.protocol.log.framing import frame_of
+from dynomite_mp.protocol.log.messages import Busy, Message, Relay
 from dynomite_mp.replication.log.bulk import Bulk
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
@@ -18,7 +18,7 @@ COMMANDS_PER_MS: Final = 25  # the same for the commands of a transaction or scr
 
 
 class Environment:
-    """`far` has the shards of each other datacenter."""
+    """`remote` has the shards of each other datacenter."""
 
     def __init__(
         self, me: str, peers: Peers, host: Host, limits: Limits, remote: Mapping[str, Sequence[Shard]]
@@ -29,6 +29,8 @@ class Environment:
         self.peers = peers
         self.host = host
         self.limits = limits
+        self.commands = host.commands
+        self._monotonic_us, self._wall_us, self._skew_us = host.monotonic_us, host.wall_us, limits.skew_ms * 1000
         self.heartbeat_ms = limits.silence_ms / HEARTBEATS
         self.now_ms = 0.0
         """The time of all timeouts. It nearly stops while this process is paused, because the messages of others
@@ -46,16 +48,22 @@ class Environment:
         """By shard: the leader's time of the last write that this node has applied as its follower."""
         self.bulk = Bulk(me, limits, host.nonce)
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
-        self.own: deque[tuple[str, Message]] = deque()
+        self.own: list[tuple[str, Message]] = []
         self.has_update = True
         """A status has changed in a way that others act on, so a heartbeat is sent at once."""
 
+    def monotonic_us(self) -> int:
+        return self._monotonic_us()
+
+    def wall_us(self) -> int:
+        return self._wall_us()
+
     def read_clock(self) -> None:
-        now_us = self.host.monotonic_us()
+        now_us = self.monotonic_us()
         self.now_ms += min((now_us - self._read_us) / 1000, 2 * self.heartbeat_ms)
         self._read_us = now_us
-        offset_us = self.host.wall_us() - now_us
-        if abs(offset_us - self._offset_us) > self.limits.skew_ms * 1000:
+        offset_us = self.wall_us() - now_us
+        if abs(offset_us - self._offset_us) > self._skew_us:
             self.clock_jumps += 1
             self.has_update = True
             self.peers.note_own_jump(offset_us - self._offset_us)
@@ -85,7 +93,7 @@ class Environment:
         return self.busy_until_ms if member == self.me else self.peers.all[member].busy_until_ms
 
     def wall_ms(self) -> int:
-        return self.host.wall_us() // 1000
+        return self.wall_us() // 1000
 
     def clock_error_us(self) -> int:
         return 0 if self.irreplaceable else self.peers.clock_error_us(self._offset_us)

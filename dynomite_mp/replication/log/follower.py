@@ -17,10 +17,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, RELOAD, Entry, entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, RELOAD, Entry
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
+from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
@@ -44,7 +45,7 @@ class Follower:
         self._copier = copier
         self._source = source
         self._env = env
-        self._shard = shard
+        self._shard, self._name = shard, shard.name
         self._copy = copy
         self.leader = leader
         self.epoch = epoch
@@ -64,13 +65,13 @@ class Follower:
         self._unapplied: deque[bytes] = deque()
         self._received = 0
         self._round = self._commit = self._keep_from = 0
-        self._acked = 0, 0, 0
+        self._acked_clean = self._acked_last = self._acked_round = 0
         self._expiry_doubts = -1  # those that the Copier is resolving
         env.applied_us[shard.name] = 0
         self.tick()
 
     def _send(self, message: Follow | Ack) -> None:
-        self._env.send(self.leader, self._shard.name, message)
+        self._env.send(self.leader, self._name, message)
 
     def tick(self) -> None:
         now_ms = self._env.now_ms
@@ -126,13 +127,25 @@ class Follower:
         if not self.is_matched:
             return self._match(self._log_info) if self._log_info is not None else None
         self._note_commit()
-        if ALL_KEYS in copy.dirty:
+        if copy.dirty and ALL_KEYS in copy.dirty:
             self._ask_again()
             return None
-        state = copy.clean, copy.log.last, self._round
-        if state != self._acked and (state[:2] != self._acked[:2] or not self._unapplied):
-            self._acked = state
-            self._send(Ack(self.epoch, *state, 0))
+        clean, last = copy.clean, copy.log.last
+        has_moved = clean != self._acked_clean or last != self._acked_last
+        if has_moved or (self._round != self._acked_round and not self._unapplied):
+            self._acked_clean, self._acked_last, self._acked_round = clean, last, self._round
+            self._send(Ack(self.epoch, clean, last, self._round, 0))
+        if self._is_recovering() or self._source.fetches:
+            return self._recovery_job()
+        return self._apply(UNLIMITED) if self._unapplied else None
+
+    def _is_recovering(self) -> bool:
+        copy = self._copy
+        has_doubts = bool(copy.dirty) or copy.has_moved_keys or bool(copy.expired_ms) or bool(copy.lacks_evicted_keys)
+        return has_doubts or self._hand_over is not None or not self._copier.is_idle
+
+    def _recovery_job(self) -> Job[None] | None:
+        copy = self._copy
         if job := self._copy_job():
             return job
         if self._hand_over is not None and (job := self._hand_over.next_job()):
@@ -141,7 +154,8 @@ class Follower:
         is_exact = is_exact and not copy.ballot.may_have_evicted
         if self._source.fetches and is_exact and (job := self._source.next_job()):
             return job
-        return self._apply() if self._unapplied and self._copier.last_to_apply > copy.log.last else None
+        most = self._copier.last_to_apply - copy.log.last
+        return self._apply(most) if self._unapplied and most > 0 else None
 
     def _copy_job(self) -> Job[None] | None:
         copy, copier = self._copy, self._copier
@@ -173,16 +187,16 @@ class Follower:
         copy, goal = self._copy, self._copier.goal
         self._copier.stop()
         if goal is Goal.MERGE:
-            log.info("shard %s: this replica's keys are merged with the leader's", self._shard.name)
+            log.info("shard %s: this replica's keys are merged with the leader's", self._name)
             copy.promise(is_founder=False)
         elif goal is Goal.EVICTED:
-            log.info("shard %s: the keys that it may have evicted are reloaded", self._shard.name)
+            log.info("shard %s: the keys that it may have evicted are reloaded", self._name)
             copy.promise(may_have_evicted=False)
         elif goal is Goal.EXPIRY:
-            log.info("shard %s: the keys with deadlines are reloaded", self._shard.name)
+            log.info("shard %s: the keys with deadlines are reloaded", self._name)
             copy.expired_ms = 0
         else:
-            log.info("shard %s: the sync is complete", self._shard.name)
+            log.info("shard %s: the sync is complete", self._name)
             copy.contents = Contents.EXACT
         yield from copy.save()
         self._env.has_update = True
@@ -284,7 +298,7 @@ class Follower:
     def _begin_sync(self, log_info: LogInfo, passes: Sequence[Pass]) -> Job[None]:
         """The replica keeps its keys, and loses only its position."""
         copy, is_full = self._copy, passes[0].which is Keys.ALL
-        log.warning("shard %s: %s begins", self._shard.name, "a full sync" if is_full else "a sync of the changed keys")
+        log.warning("shard %s: %s begins", self._name, "a full sync" if is_full else "a sync of the changed keys")
         self._env.host.count("log_full_syncs", is_full)
         self._env.has_update = True
         self._renew_origin()
@@ -301,24 +315,30 @@ class Follower:
         self._copier.start(Goal.SYNC, passes)
         self._start(log_info)
 
-    def _apply(self) -> Job[None]:
-        copy, unapplied = self._copy, self._unapplied
-        most = self._copier.last_to_apply - copy.log.last
-        packed, size_bytes = list[bytes](), 0
-        while unapplied and len(packed) < most and size_bytes < APPLY_BYTES:
-            packed.append(unapplied.popleft())
-            size_bytes += len(packed[-1])
-        entries = [entry_of(one) for one in packed]
-        yield from copy.apply(entries, packed, self._copier.goal is Goal.SYNC and self._copier.is_scanning)
-        if copy.has_position and (copy.ballot.is_founder or self._copier.is_scanning):
+    def _apply(self, most: int) -> Job[None]:
+        copy, copier, packed = self._copy, self._copier, self._take_unapplied(most)
+        entries = [sliced_entry(one, Entry) for one in packed]
+        yield from copy.apply(entries, packed, not copier.is_idle and copier.goal is Goal.SYNC and copier.is_scanning)
+        if (copy.ballot.is_founder or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
             self._doubt_results(entries)
-        applied_us = self._env.applied_us[self._shard.name]
+        self._note_applied(entries)
+
+    def _take_unapplied(self, most: int) -> list[bytes]:
+        packed: list[bytes] = []
+        size_bytes = 0
+        while self._unapplied and len(packed) < most and size_bytes < APPLY_BYTES:
+            packed.append(self._unapplied.popleft())
+            size_bytes += len(packed[-1])
+        return packed
+
+    def _note_applied(self, entries: list[Entry]) -> None:
+        applied_us = self._env.applied_us[self._name]
         for entry in entries:
             self._env.host.on_written(entry.keys)
             for _, _, timestamp, _, _, source in entry.operations:
                 if timestamp > applied_us and source <= AT_ONE:
                     applied_us = timestamp
-        self._env.applied_us[self._shard.name] = applied_us
+        self._env.applied_us[self._name] = applied_us
 
     def _doubt_results(self, entries: Sequence[Entry]) -> None:
         """RENAME may have read a key that is not yet copied, and the scan does not list its target. Unlike a sync, this

@@ -2,10 +2,12 @@
 cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
+from dynomite_mp.protocol.log.slices cimport Slice
+
 
 @cython.no_gc
 cdef class Gathered:
-    cdef public bytes command       # None once a coordinator has it
+    cdef Slice text                 # the command, whose owner it keeps alive
     cdef public int64_t token       # -1 if it has several keys
     cdef public uint32_t shard
     cdef public int level
@@ -14,6 +16,9 @@ cdef class Gathered:
     cdef public bint is_overwrite   # it may be a blind overwrite
     cdef uint64_t handed_ns
     cdef bint is_counted            # the first of several that its client has sent together
+
+    cdef int set_text(self, const char* p, size_t n) except -1
+    cdef void drop_text(self) noexcept
 
 
 @cython.final

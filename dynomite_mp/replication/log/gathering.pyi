@@ -4,7 +4,7 @@ from typing import Any, final
 class Gathered:
     """A client's request. Its coordinator passes it to Host.reply."""
 
-    command: bytes | None
+    command: bytes
     token: int
     shard: int
     level: int

@@ -12,7 +12,10 @@ Invariants:
 - a client never waits for the reply to a blind overwrite longer than its turn.
 """
 
+from cpython.ref cimport Py_XDECREF
 from libc.stdint cimport uint64_t
+
+from dynomite_mp.protocol.log.slices cimport Strings, bytes_of, copy_into
 
 cdef enum:
     CLIENTS_LEAST = 16
@@ -26,6 +29,25 @@ cdef enum:
 
 cdef class Gathered:
     """A client's request. Its coordinator passes it to Host.reply."""
+
+    def __dealloc__(self):
+        Py_XDECREF(self.text.owner)
+
+    @property
+    def command(self):
+        return b"" if self.text.owner == NULL else bytes_of(&self.text)
+
+    @command.setter
+    def command(self, bytes command):
+        self.set_text(command, len(command))
+
+    cdef int set_text(self, const char* p, size_t n) except -1:
+        self.drop_text()
+        return copy_into(&self.text, p, n, False)
+
+    cdef void drop_text(self) noexcept:
+        Py_XDECREF(self.text.owner)
+        self.text.owner, self.text.n = NULL, 0
 
 
 cdef class Gathering:
@@ -51,7 +73,7 @@ cdef class Gathering:
             self.overwrites.append(request)
         else:
             self.waiting.append(request)
-            self.waiting_bytes += len(request.command)
+            self.waiting_bytes += request.text.n
             self.waiting_clients += request.is_counted
         return 0
 
@@ -98,12 +120,12 @@ cdef class Gathering:
         cdef Py_ssize_t taken
         self.overwrites, self.is_last_overwrite = [], False
         for shard, requests in by_shard(offered).items():
-            taken = self.coordinators[shard].take_overwrites(requests, commands_of(requests), tokens_of(requests))
+            taken = self.coordinators[shard].take_overwrites(requests, commands_of(requests))
             for request in requests[:taken]:
-                request.is_counted, request.command = False, None
+                request.is_counted = False
             left += requests[taken:]
         for request in left:
-            self.waiting_bytes += len(request.command)
+            self.waiting_bytes += request.text.n
             self.waiting_clients += request.is_counted
         self.waiting[:0] = left
         return 0
@@ -124,10 +146,8 @@ cdef class Gathering:
                 end += 1
             for shard, requests in by_shard(due[start:end]).items():
                 self.coordinators[shard].submit_all(
-                    requests, commands_of(requests), tokens_of(requests), first.is_write, first.level, first.protocol)
+                    requests, commands_of(requests), first.is_write, first.level, first.protocol)
             start = end
-        for request in due:
-            request.command = None
         return 0
 
 
@@ -148,9 +168,10 @@ cdef dict by_shard(list requests):
     return found
 
 
-cdef list commands_of(list requests):
-    return [(<Gathered>request).command for request in requests]
-
-
-cdef list tokens_of(list requests):
-    return [(<Gathered>request).token for request in requests]
+cdef Strings commands_of(list requests):
+    """Each has its token as its number, or -1 if it is no blind overwrite."""
+    cdef Strings commands = Strings.__new__(Strings)
+    cdef Gathered request
+    for request in requests:
+        commands.push(request.text, request.token if request.is_overwrite else -1)
+    return commands

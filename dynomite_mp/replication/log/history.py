@@ -1,6 +1,6 @@
-"""What a leader looks up in its own log: stored replies, recent overwrites, and the writes that a merge meets.
+"""What a leader looks up in its own log: stored replies, and the writes that a merge meets.
 
-The log has all three, so they need no replication of their own, and any new leader can read them.
+The log has both, so they need no replication of their own, and any new leader can read them.
 """
 
 from array import array
@@ -8,8 +8,8 @@ from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice, repeat
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final
 
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
@@ -26,9 +26,9 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Operation,
     Write,
-    pack,
     unpack,
 )
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
@@ -36,35 +36,6 @@ from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
 NOTE_BYTES: Final = 300  # in memory, beside its content
-
-Overwrite = tuple[int, int, int, bool]
-"""Timestamp, origin, sequence number, and whether it was blind."""
-BLIND_REPLY: Final = b""
-"""The stored reply of a blind overwrite."""
-
-
-class Acknowledgement(NamedTuple):
-    """When a coordinator answered a blind overwrite: behind entry `since`, and between two of the leader's times."""
-
-    origin: int
-    since: int
-    earliest_us: int
-    latest_us: int
-
-    def precedes(self, timestamp: int, is_blind: bool) -> bool:
-        """Return whether another origin's write with that timestamp counts as later.
-
-        A write that had ended has gone to the followers and back, which takes longer than the clocks are uncertain. So
-        an uncertain write counts as later. Two blind overwrites have no such margin, and keep the order of arrival.
-        """
-        return timestamp > (self.latest_us if is_blind else self.earliest_us)
-
-    def loses_to(self, last: Overwrite | None) -> bool:
-        if last is None:
-            return False
-        timestamp, origin, seq, is_blind = last
-        return origin != self.origin and seq > self.since and self.precedes(timestamp, is_blind)
-
 
 @dataclass(slots=True)
 class Scan:
@@ -122,45 +93,6 @@ def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
     """A new leader may have lacked the effect of these operations, so their replies may not hold."""
     for number in [number for number, one in found.items() if any(not keys.isdisjoint(write[2]) for write in one[4])]:
         del found[number]
-
-
-class Overwrites:
-    """The recent overwrites of each key, so that a blind overwrite that arrives late loses to a newer one."""
-
-    def __init__(self, copy: LocalCopy, now_us: int) -> None:
-        self._copy = copy
-        self.newer: dict[bytes, Overwrite] = {}
-        self._older: dict[bytes, Overwrite] = {}
-        self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
-        self._newer_since = self._since = copy.log.last  # every overwrite behind `_since` is in one of the two
-        self._newer_since_us = self._since_us = now_us  # and so is every one that is later than this
-
-    def covers(self, acknowledged: Acknowledgement) -> bool:
-        return acknowledged.since >= self._since or acknowledged.earliest_us > self._since_us
-
-    def note(self, operation: Operation, seq: int) -> None:
-        origin, _, timestamp, reply, writes, _ = operation
-        for write in writes:
-            if write[0] == OVERWRITE:
-                self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
-                self.newer.update(zip(write[2], repeat((timestamp, origin, seq, reply == BLIND_REPLY))))
-
-    def note_keys(self, keys: Sequence[bytes], timestamp: int, origin: int, is_blind: bool) -> None:
-        """Takes overwrites that are about to become part of the next entry."""
-        self.newer.update(zip(keys, repeat((timestamp, origin, self._copy.log.last + 1, is_blind))))
-        self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
-
-    def newer_among(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
-        """The keys that have a newer overwrite, which the origin cannot have known."""
-        origin, _, earliest_us, _ = acknowledged
-        if not [other for other, latest in self._latest.items() if latest > earliest_us and other != origin]:
-            return set()
-        lasts = zip(keys, map(self.newer.get, keys, map(self._older.get, keys)), strict=True)
-        return {key for key, last in lasts if last and acknowledged.loses_to(last)}
-
-    def forget_old(self, now_us: int) -> None:
-        self._older, self._since, self._since_us = self.newer, self._newer_since, self._newer_since_us
-        self.newer, self._newer_since, self._newer_since_us = {}, self._copy.log.last, now_us
 
 
 @dataclass(slots=True)

@@ -8,27 +8,34 @@ that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import chain, repeat, takewhile
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, repeat
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.protocol.log.entries import OVERWRITE, Write, entry_of
-from dynomite_mp.protocol.log.messages import WRITE, Asked
+from dynomite_mp.protocol.log.messages import WRITE
+from dynomite_mp.protocol.log.records import Asked, compile_constructors
+from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
-from dynomite_mp.replication.log.history import BLIND_REPLY, Acknowledgement, Overwrite, Scan
+from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
 
 KEPT_US: Final = 1_000_000
+NO_KEYS: Final = Keys()
 
 
 class Transaction(NamedTuple):
     started_us: int
     seq: int
-    keys: Collection[bytes]
+    keys: Keys
     """Those that its requests name."""
     unlogged: Sequence[Asked]
     """Its requests, because the log has no trace of an EXPIRE that found no key."""
+
+
+compile_constructors(Transaction)
 
 
 class MissedWrites:
@@ -52,7 +59,7 @@ class MissedWrites:
             self.known_us = min(self.known_us, max(times) or self.known_us)
             keys = self._transactions.keys() & entry.keys
             for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
-                self._transactions[key].append(Transaction(max(times), entry.seq, (), ()))
+                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, ()))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
                 replaced = keys.intersection(key for write in writes if write[0] == OVERWRITE for key in write[2])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
@@ -84,12 +91,14 @@ class LaterWrites:
         self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites | None
     ) -> list[Transaction]:
         """Return the later transactions that name one of these keys, oldest first."""
-        _, since, timestamp, _ = acknowledged
+        since, timestamp = acknowledged.since, acknowledged.earliest_us
         found = {one.seq: one for one in missed.meeting(keys) if one.started_us > timestamp} if missed else {}
-        keys = [*keys, ALL_KEYS]
-        later = takewhile(lambda one: one.started_us > timestamp, reversed(self.recent))
-        found |= {one.seq: one for one in later if any(map(one.keys.__contains__, keys))}
-        return [found[seq] for seq in sorted(found) if seq > since]
+        for one in reversed(self.recent):
+            if one.started_us <= timestamp:
+                break
+            if one.keys.has(ALL_KEYS) or one.keys.among(keys):
+                found[one.seq] = one
+        return [found[seq] for seq in sorted(found) if seq > since] if found else []
 
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction]
@@ -118,6 +127,7 @@ class LaterWrites:
 def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:
     """Yield the commands of other origins that may have changed nothing, each with its time."""
     for one in later:
-        for _, own, (_, kind, _, _, payload, _, _) in one.unlogged:
-            if own != origin and kind == WRITE:
+        for asked in one.unlogged:
+            if asked.origin != origin and asked.request.kind == WRITE:
+                payload = asked.request.payload
                 yield from zip([payload] if type(payload) is bytes else payload, repeat(one.started_us))

@@ -11,12 +11,12 @@ leader is a leader without an epoch and without followers, all of whose replies 
 
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from itertools import chain
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Job
-from dynomite_mp.protocol.log.entries import RESET, pack
+from dynomite_mp.protocol.log.entries import RESET, entry_of
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -24,7 +24,6 @@ from dynomite_mp.protocol.log.messages import (
     REMOTE,
     Ack,
     Append,
-    Asked,
     Contents,
     Held,
     Inquiry,
@@ -36,10 +35,13 @@ from dynomite_mp.protocol.log.messages import (
     Status,
     role_of,
 )
+from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Exchange
 from dynomite_mp.replication.log.admission import Admission
-from dynomite_mp.replication.log.batches import Answer, Batch, Batches
+from dynomite_mp.replication.log.batch import Answer, Batch, Unanswered
+from dynomite_mp.replication.log.batches import Batches
 from dynomite_mp.replication.log.bulk import ENTRIES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
@@ -57,35 +59,20 @@ FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
 
 
-@dataclass(slots=True)
-class Unanswered:
-    seq: int
-    round: int
-    made_ms: float
-    answers: list[Answer]
-    messages: Sequence[Sequence[bytes]] = ()
-    sent: int = 0
-    """The last entry up to `seq` that other datacenters get."""
-    ready_ms: float | None = None
-    """Since when it waits only for in-sync followers."""
-
-
 class Leader:
     """`term` is the epoch in which it was elected, or negative for an isolated leader."""
 
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
         self._source = source
         self._env = env
-        self._shard = shard
+        self._name = shard.name
         self._majority = shard.majority
         self._copy = copy
         self.term = term
         self.is_elected = role_of(term) is Role.LEADER
         self.exchange = Exchange(env, shard, copy) if env.remote and self.is_elected else None
         self._batches = Batches(env, copy, term, self.exchange)
-        self._followers = {
-            member: Progress(current_ms=env.now_ms) for member in shard.members if member != env.me
-        }
+        self._followers = {member: Progress(env.now_ms) for member in shard.members if member != env.me}
         self._first = 0  # its first entry; 0 until that is made
         self._outboxes = OutboxHistory(env, shard.name)
         self._round = self._confirmed = 0
@@ -138,7 +125,7 @@ class Leader:
             if one != self._env.me and status.is_member and status.epoch == self.term
         )
         self._env.has_update |= self.admission.update(statuses, self._env.now_ms, self._env.limits.timeout_ms)
-        if 1 + sum(able) >= self._shard.majority:
+        if 1 + sum(able) >= self._majority:
             self._quorum_ms = self._env.now_ms
         # A datastore that reconnects counts as absent no sooner than a node that is silent.
         has_quorum = self.is_elected and self._env.now_ms < self._quorum_ms + self._env.limits.silence_ms
@@ -174,20 +161,20 @@ class Leader:
             return None if self.awaits_successor else self._accept_expiry()
         if self.exchange is not None and (job := self._remote_job(self.exchange)):
             return self._before_clients(job)
-        return self._execute(self._batches.execute) if self._batches.waiting else None
+        return self._execute(self._batches.execute()) if self._batches.waiting else None
 
     def _remote_job(self, exchange: Exchange) -> Job[None] | None:
         if (origins := exchange.new_origins()) is not None:
             self._copy.origins = self._copy.origins_with((origins,))
             return self._restate()
-        return self._execute(self._batches.copy_page) if exchange.has_page else exchange.next_job()
+        return self._execute(self._batches.copy_page()) if exchange.has_page else exchange.next_job()
 
     def _before_clients(self, job: Job[None]) -> Job[None]:
         """Clients get a turn behind each job for another datacenter."""
         yield from job
         self._release()
         if self._batches.waiting:
-            yield from self._execute(self._batches.execute)
+            yield from self._execute(self._batches.execute())
 
     def _begin(self) -> Job[None]:
         copy = self._copy
@@ -216,7 +203,7 @@ class Leader:
     def _rebase(self) -> Job[None]:
         """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
         copy = self._copy
-        log.warning("shard %s: the log starts anew from this node's datastore", self._shard.name)
+        log.warning("shard %s: the log starts anew from this node's datastore", self._name)
         if not copy.has_position:  # so the other datacenters send all their keys
             copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
             copy.origins |= {} if self.exchange is None else {RESET: self._env.host.nonce()}
@@ -230,7 +217,7 @@ class Leader:
     def _accept_expiry(self) -> Job[None]:
         """No reachable replica has the keys that expired early here. The followers compare theirs with these."""
         copy, doubts = self._copy, self._copy.expiry_doubts
-        log.warning("shard %s: no replica is sure to have all keys with deadlines; this one's count", self._shard.name)
+        log.warning("shard %s: no replica is sure to have all keys with deadlines; this one's count", self._name)
         yield from self._restate([EXPIRED + b"%d" % copy.expired_ms])
         if doubts == copy.expiry_doubts:
             copy.expired_ms = 0
@@ -252,9 +239,9 @@ class Leader:
             copy.dirty, copy.contents = {}, Contents.EXACT
             yield from copy.save()
 
-    def _execute(self, make: Callable[[], Job[Batch]]) -> Job[None]:
+    def _execute(self, making: Job[Batch]) -> Job[None]:
         jumps = self._env.clock_jumps
-        batch = yield from make()
+        batch = yield from making
         if jumps != self._env.clock_jumps:  # the datastore may have taken keys for expired that are not
             raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
         self._append(batch)
@@ -270,20 +257,19 @@ class Leader:
             self._uncommitted.append((entry.seq, now_ms))
             self._env.host.on_written(entry.keys)
             if self.exchange is not None and batch.last_remote is not None:
-                self.exchange.on_merged(*batch.last_remote, entry, has_writes=batch.arrivals is not None)
+                asked, has_writes = batch.last_remote, batch.arrivals is not None
+                self.exchange.on_merged(asked.origin, asked.request, entry_of(packed[0]), has_writes=has_writes)
             elif self.exchange is not None and batch.arrivals is not None:
                 self.exchange.on_page(is_last=batch.is_sent)
         self._round += 1
         sent = self.exchange.last_sent if self.exchange is not None else 0
-        by_level: dict[int, list[Answer]] = {}
-        for answer in batch.answers:
-            by_level.setdefault(answer[2], []).append(answer)
-        for level in sorted(by_level):
-            unanswered = Unanswered(copy.log.last, self._round, now_ms, by_level[level], batch.messages, sent)
-            self._waiting[level].append(unanswered)
-            batch.messages = []
+        for level in range(len(self._waiting)):
+            if answers := batch.answers_at(level):
+                unanswered = Unanswered(copy.log.last, self._round, now_ms, answers)
+                unanswered.sent, unanswered.messages, batch.messages = sent, batch.messages, []
+                self._waiting[level].append(unanswered)
         for member, progress in self._followers.items():
-            if packed and progress.next == copy.log.last and progress.has_room:
+            if packed and progress.next == copy.log.last and progress.has_room():
                 self._send(member, progress, packed)
             elif progress.next and not packed:
                 self._send(member, progress, [])
@@ -304,27 +290,30 @@ class Leader:
             return
         following: Requests | None = message
         while following is not None:
-            self._received[origin] = max(following.requests[-1][0], self._received.get(origin, 0))
+            last = following.requests[-1].number
+            self._received[origin] = max(last, self._received.get(origin, 0))
             for request in following.requests:
-                if request[1] not in (REMOTE, AWAIT):
-                    self._batches.waiting.append((sender, origin, request))
+                asked = Asked(sender, origin, request)
+                if request.kind not in (REMOTE, AWAIT):
+                    self._batches.waiting.append(asked)
                 elif self.exchange is not None:
-                    self.exchange.hold((sender, origin, request))
-                elif request[1] == AWAIT:
-                    self._answer_awaiting((sender, origin, request))
-            following = self._overtaking.pop((origin, following.requests[-1][0]), None) if self._overtaking else None
+                    self.exchange.hold(asked)
+                elif request.kind == AWAIT:
+                    self._answer_awaiting(asked)
+            following = self._overtaking.pop((origin, last), None) if self._overtaking else None
         self._release()
 
     def _release(self) -> None:
-        for asked in self.exchange.release() if self.exchange is not None else ():
-            if asked[2][1] == AWAIT:
+        if self.exchange is None:
+            return
+        for asked in self.exchange.release():
+            if asked.request.kind == AWAIT:
                 self._answer_awaiting(asked)
             else:
                 self._batches.waiting.append(asked)
 
     def _answer_awaiting(self, asked: Asked) -> None:
-        answer = asked[0], asked[1], AT_ANY, asked[2][0], b""
-        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._env.now_ms, [answer]))
+        self._waiting[AT_ANY].append(Unanswered(self._copy.log.last, 0, self._env.now_ms, [Answer(asked, AT_ANY, b"")]))
         self._answer()
 
     def on_follow(self, member: str, number: int = 0) -> None:
@@ -335,8 +324,8 @@ class Leader:
             copy = self._copy
             bounds = copy.log.terms, copy.log.first, copy.log.last
             log_info = LogInfo(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
-            self._env.bulk.cancel(member, (self._shard.name, ENTRIES))
-            self._env.send(member, self._shard.name, log_info)
+            self._env.bulk.cancel(member, (self._name, ENTRIES))
+            self._env.send(member, self._name, log_info)
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:
@@ -352,21 +341,21 @@ class Leader:
         own_busy_ms, *busy_ms = (min(env.busy_ms(one), env.now_ms) for one in (env.me, *self._followers))
         step_ms = max(self.step_ms if self._batches.running else 0.0, own_busy_ms)
         since_ms = dict.fromkeys(self._batches.numbers_of(origin), step_ms)
-        sent_ms = (env.bulk.sent_ms(one, (self._shard.name, ENTRIES)) for one in self._followers)
-        moved_ms = max((self._commit_ms, *sent_ms, *busy_ms))
+        sent_ms = (env.bulk.sent_ms(one, (self._name, ENTRIES)) for one in self._followers)
+        moved_ms = max(chain([self._commit_ms], sent_ms, busy_ms))
         for one in (one for waiting in self._waiting for one in waiting):
             own_ms = max(one.made_ms, moved_ms if one.seq > self._copy.commit else 0)
-            since_ms |= {number: own_ms for _, own, _, number, _ in one.answers if own == origin}
+            since_ms |= {answer.number: own_ms for answer in one.answers if answer.origin == origin}
         is_stuck = env.now_ms > self.step_ms + STUCK_SHARE * env.limits.timeout_ms
         stuck = self._batches.hanging(origin) if is_stuck else []
         idle_ms = {number: int(env.now_ms - own_ms) for number, own_ms in since_ms.items()}
-        env.send(sender, self._shard.name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
+        env.send(sender, self._name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
 
     def report_interrupted(self) -> None:
         """The datastore's connection has ended. One of the requests that were running may have crashed it."""
         for (sender, origin), numbers in self._batches.running_by_origin().items():
             held = Held(self.term, origin, 0, {}, self._batches.hanging(origin), numbers)
-            self._env.send(sender, self._shard.name, held)
+            self._env.send(sender, self._name, held)
 
     def on_ack(self, member: str, ack: Ack) -> None:
         progress = self._followers[member]
@@ -374,20 +363,20 @@ class Leader:
             return
         if ack.resume or not progress.next:
             progress.resume_at(ack.resume or ack.applied + 1)
-            self._env.bulk.cancel(member, (self._shard.name, ENTRIES))
+            self._env.bulk.cancel(member, (self._name, ENTRIES))
         progress.note_ack(ack)
         if progress.next <= self._copy.log.last:
             self._catch_up(member, progress)
         if ack.resume and progress.next:
             self._send(member, progress, [])
-        if ack.clean >= self._answered:
+        if progress.clean >= self._answered:
             progress.current_ms = self._env.now_ms
             if member not in self.in_sync and ack.clean >= self._first and self._env.now_ms >= progress.rejoin_ms:
                 self.in_sync, self._env.has_update = (*self.in_sync, member), True
         self._advance()
 
     def _catch_up(self, member: str, progress: Progress) -> None:
-        while progress.next <= self._copy.log.last and progress.has_room:
+        while progress.next <= self._copy.log.last and progress.has_room():
             if not (packed := self._copy.log.read(progress.next)):
                 self.on_follow(member)  # the LogInfo shows it that it needs a full sync
                 progress.next = 0
@@ -396,7 +385,7 @@ class Leader:
 
     def _send(self, member: str, progress: Progress, packed: Sequence[bytes]) -> None:
         append = Append(self.term, progress.next - 1, packed, self._round, self._copy.commit, self._keep_from())
-        self._env.send(member, self._shard.name, append)
+        self._env.send(member, self._name, append)
         if packed:
             progress.note_sent(packed)
 
@@ -429,7 +418,9 @@ class Leader:
             for progress in self._followers.values():
                 rounds.append(progress.round)
                 cleans.append(progress.clean)
-            self._confirmed, held = sorted(rounds)[-self._majority], sorted(cleans)[-self._majority]
+            rounds.sort()
+            cleans.sort()
+            self._confirmed, held = rounds[-self._majority], cleans[-self._majority]
             if held >= self._first and held > copy.commit:  # as in Raft, only by an entry of its own epoch
                 self._commit(held)
         self._answer()
@@ -463,7 +454,7 @@ class Leader:
                     break
                 if level == AT_EVERY_DATACENTER and self.exchange is not None and first.seq > self.exchange.confirmed:
                     break
-                if late := [one for one in self.in_sync[1:] if self._followers[one].clean < first.seq]:
+                if late := self._lacking(first.seq):
                     first.ready_ms = now_ms if first.ready_ms is None else first.ready_ms
                     if now_ms < first.ready_ms + LATE_MS:
                         break
@@ -471,6 +462,14 @@ class Leader:
                 if first.seq > max(copy.commit, self._early):
                     self._note_early(first.seq)
                 self._reply(waiting.popleft(), first.seq > copy.commit)
+
+    def _lacking(self, seq: int) -> list[str]:
+        """Return the in-sync followers that have not applied this entry."""
+        found = []
+        for member, progress in self._followers.items():
+            if progress.clean < seq and member in self.in_sync:
+                found.append(member)
+        return found
 
     def _note_early(self, seq: int) -> None:
         copy = self._copy
@@ -489,12 +488,12 @@ class Leader:
     def _reply(self, unanswered: Unanswered, is_early: bool) -> None:
         self._answered = max(self._answered, unanswered.seq)
         by_origin: dict[tuple[str, int], list[tuple[int, bytes | None]]] = {}
-        for sender, origin, _, number, reply in unanswered.answers:
-            by_origin.setdefault((sender, origin), []).append((number, reply))
+        for answer in unanswered.answers:
+            by_origin.setdefault((answer.sender, answer.origin), []).append((answer.number, answer.reply))
         for (sender, origin), replies in by_origin.items():
-            message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies)
+            message = Replies(self.term, origin, self._copy.commit, self.readable, is_early, replies, ())
             if self.exchange is not None and origin < RESET and datacenter_of(sender) != self._env.datacenter:
                 message = message._replace(after=self.exchange.send_now(unanswered.sent))
-            self._env.send(sender, self._shard.name, message)
+            self._env.send(sender, self._name, message)
         if unanswered.messages:
             self._env.host.publish(unanswered.messages)

@@ -31,12 +31,14 @@ from dynomite_mp.datastore.interface import (
 )
 from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
+from dynomite_mp.protocol.log.packing import with_checksum
+from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
-from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in, with_checksum
+from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in
 from dynomite_mp.replication.pager import in_transactions
 
 log = logging.getLogger("dynomite_mp.io")
@@ -51,6 +53,7 @@ CLOCK_NOTE_MS: Final = 1000  # each note is synced
 RETRIED_ENTRIES: Final = 10_000
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
+LEADER, AHEAD, LOST = Role.LEADER, Contents.AHEAD, Contents.LOST  # each entry needs them
 
 Dirty = dict[bytes, int]
 """The first entry that each key does not reflect, lowest first."""
@@ -151,7 +154,7 @@ class LocalCopy:
 
     @property
     def has_position(self) -> bool:
-        return self.contents < Contents.LOST
+        return self.contents < LOST
 
     @property
     def lacks_evicted_keys(self) -> bool:
@@ -165,7 +168,7 @@ class LocalCopy:
 
     @property
     def clean(self) -> int:
-        if self.contents >= Contents.LOST:
+        if self.contents >= LOST:
             return 0
         return min(next(iter(self.dirty.values())) - 1, self.log.last) if self.dirty else self.log.last
 
@@ -232,10 +235,11 @@ class LocalCopy:
     def _record(
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
     ) -> bytes:
-        ahead = self._ahead if role_of(term) is Role.LEADER else max(self._ahead, self.log.position_at(seq))
+        ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
+        base = -1 if self.ballot.is_founder else self.ballot.base
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
-            self._remains, ahead, self.clock_ms, self.expired_ms, self.ballot.merged_base, self.ballot.may_have_evicted,
+            self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
             self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster, self.missing.keys,
         ))  # fmt: skip
 
@@ -374,7 +378,7 @@ class LocalCopy:
             self._doubt("its log ends before the stored position")
         if is_next or (self.ballot.unmerged_from and record.seq > last and continues_log):
             self.contents = max(self.contents, Contents.AHEAD)
-            self._ahead = (record.term, record.seq) if role_of(record.term) is Role.LEADER else self._ahead
+            self._ahead = (record.term, record.seq) if role_of(record.term) is LEADER else self._ahead
             self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)
         elif self.ballot.unmerged_from:
             self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
@@ -419,22 +423,23 @@ class LocalCopy:
 
     def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False) -> Job[dict[int, int]]:
         """Applies entries to the datastore, and returns the origins that include theirs."""
-        if self.contents is Contents.AHEAD:
+        if self.contents is AHEAD:
             self.contents = Contents.MIXED
-        journal = [key for entry in entries for key in entry.keys]
+        journal = Strings()
         for entry in entries:
             if entry.clock:
                 self.missing.note(entry)
+            journal.extend(entry.keys)
             if may_write_any_key(entry):
                 journal.append(ALL_KEYS)
             elif not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
                 self.note_early_expiry(int(entry.keys[0].removeprefix(EXPIRED)))
-        origins = self.origins_with(entry.origins for entry in entries)
+        origins = self.origins_with([entry.origins for entry in entries])
         term, seq = entries[-1][:2]
         record = self.record(term, seq, journal, origins, stored_dirty)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
-        if applied.replaced or not applied.dirty.keys() <= self.dirty.keys():
+        if applied.replaced or (applied.dirty and not applied.dirty.keys() <= self.dirty.keys()):
             self.refusal = applied.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):

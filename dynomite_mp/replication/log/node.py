@@ -8,11 +8,11 @@ The node has a Coordinator for every shard of its datacenter, and a Replica for 
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from operator import attrgetter
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any
 
 from dynomite_mp.protocol.log.entries import RESET
+from dynomite_mp.protocol.log.framing import compressed, frame_of, opened
 from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
     MOVE_HOME,
@@ -29,9 +29,6 @@ from dynomite_mp.protocol.log.messages import (
     Replies,
     Status,
     Touch,
-    compressed,
-    frame_of,
-    opened,
 )
 from dynomite_mp.replication.log.coordinator import Coordinator
 from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
@@ -43,12 +40,10 @@ from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending
 
-CAN_SEND: Final = attrgetter("can_send")
-
 
 class LogNode:
     """`has_crashed`: the machine or its disk has failed since the last run, so the files may lack their last writes.
-    `far` has the shards of each other datacenter."""
+    `remote` has the shards of each other datacenter."""
 
     def __init__(
         self,
@@ -68,6 +63,7 @@ class LogNode:
             me, sorted({member for shard in (*shards, *remote_shards) for member in shard.members}), limits
         )
         self._env = env = Environment(me, self.peers, host, limits, remote)
+        self._peers, self._queues = self.peers.all, env.bulk.queues
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
         for replica in self.replicas.values():
@@ -116,7 +112,8 @@ class LogNode:
 
     def on_datastore_replies(self, shard: Shard, replies: list[bytes]) -> None:
         self._env.read_clock()
-        self.replicas[shard.name].on_replies(replies)
+        replica = self.replicas[shard.name]
+        replica.on_replies(replies)
 
     def note_large(self, size_bytes: int) -> None:
         """To be called before a value is copied."""
@@ -126,11 +123,11 @@ class LogNode:
         """To be called before the commands of a transaction are handled."""
         self._env.note_many(commands)
 
-    def on_frame(self, frame: bytes | bytearray, *, is_direct: bool = True) -> None:
+    def on_frame(self, frame: bytes | bytearray, is_direct: bool = True) -> None:
         if len(frame) > LARGE_BYTES:
             self.note_large(len(frame))
         sender, messages = opened(frame)
-        if sender not in self.peers.all:
+        if sender not in self._peers:
             return
         self._env.read_clock()
         if self.peers.note_frame(sender, self._env.now_ms, is_direct=is_direct):
@@ -147,12 +144,12 @@ class LogNode:
             elif type(message) is Receipt:
                 self._env.bulk.on_receipt(sender, shard, message, self._env.now_ms)
             elif type(message) is Busy:
-                self.peers.all[sender].busy_until_ms = self._env.now_ms + message.for_ms
+                self._peers[sender].busy_until_ms = self._env.now_ms + message.for_ms
             elif type(message) is not Relay:
                 self._deliver(sender, shard, message)
             elif message.target == self._me:
                 self.on_frame(message.frame, is_direct=False)
-            elif message.target in self.peers.all:
+            elif message.target in self._peers:
                 self._host.send(message.target, frame_of(self._me, [("", message)]))
 
     def _deliver(self, sender: str, shard: str, message: Message) -> None:
@@ -170,7 +167,7 @@ class LogNode:
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_held(sender, message)
             return
-        if (replica := self.replicas.get(shard)) and (not self._is_frozen or type(message) is Decide):
+        if (replica := self.replicas.get(shard)) is not None and (not self._is_frozen or type(message) is Decide):
             replica.on_message(sender, message)
 
     def tick(self) -> None:
@@ -178,7 +175,7 @@ class LogNode:
         env.read_clock()
         if env.now_ms >= self._beat_ms + env.heartbeat_ms * 0.9:
             env.has_update = True
-        elif any(replica.role is None for replica in self.replicas.values()):
+        elif None in [replica.role for replica in self.replicas.values()]:
             self._has_changed = True
         env.bulk.tick(env.now_ms)
         for replica in () if self._is_frozen else self.replicas.values():
@@ -288,20 +285,24 @@ class LogNode:
             for coordinator in self._all:
                 coordinator.flush()
             while env.own:
-                self._deliver(self._me, *env.own.popleft())
+                shard, message = env.own.pop(0)
+                self._deliver(self._me, shard, message)
             for replica in self.replicas.values():
                 replica.pump()
             if not (env.own or env.has_update or self._can_send_more()):
                 break
         if has_update:
             self._beat()
-        if env.outgoing or env.bulk.queues:
+        if env.outgoing or self._queues:
             self._send_all()
         for coordinator in self.coordinators:
             coordinator.outbox.acknowledge()
 
     def _can_send_more(self) -> bool:
-        return any(map(CAN_SEND, self._all))
+        for coordinator in self._all:  # noqa: SIM110  # a generator would lose the C type
+            if coordinator.can_send():
+                return True
+        return False
 
     def _beat(self) -> None:
         """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
@@ -322,12 +323,12 @@ class LogNode:
 
     def _send_all(self) -> None:
         env = self._env
-        outgoing, env.outgoing, queues = env.outgoing, {}, env.bulk.queues
+        outgoing, env.outgoing, queues = env.outgoing, {}, self._queues
         for member in queues:
             outgoing.setdefault(member, [])
         for member, messages in outgoing.items():
             if route := self.peers.routes.get(member):
-                peer = self.peers.all[member]
+                peer = self._peers[member]
                 is_bulk = member in queues or (peer.is_current and env.now_ms < env.busy_until_ms)
                 frame = b"" if is_bulk else frame_of(self._me, messages)
                 if frame and (len(frame) <= env.limits.part_bytes or not peer.is_current):

@@ -12,11 +12,13 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Iterator
-from itertools import chain, repeat, takewhile
+from itertools import chain
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import Write, pack, unpack
+from dynomite_mp.protocol.log.entries import unpack
 from dynomite_mp.protocol.log.messages import AT_ANY, BLIND
+from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.ports import Records
@@ -88,42 +90,36 @@ class Outbox:
 
     def answer(self, asker: Any, command: bytes, token: int, protocol: int) -> bool:
         """Answer a read if it can. A later write of the key that was answered would have confirmed the overwrite."""
-        newest = self._outboxes.tokens.get(token)
-        if newest is None or newest.tokens is None or not self.leader:
+        write = self._outboxes.tokens.newest(token)
+        if write is None or not self._stream.leader:
             return False
-        write: Write = newest.tokens[token][-1]
-        reply = self._host.commands.answer(command, write, protocol, self._leader_time_us() // 1000)
+        reply = self._env.commands.answer(command, write, protocol, self._leader_time_us() // 1000)
         if reply is not None:
             self._host.reply(asker, reply)
         return reply is not None
 
     # ---- a turn
 
-    def take(self, askers: list[Any], commands: list[bytes], tokens: list[int], since: int) -> int:
+    def take(self, askers: list[Any], commands: Strings, since: int) -> int:
         """Take the first commands while they are blind overwrites, and return their number."""
         run, room = self.run, WRITES_MOST - self._writes
         if room <= 0 or self._size_bytes >= BYTES_MOST:
             return 0
         timestamp = self._leader_time_us() if run is None else run.timestamp
-        each = map(self._host.commands.blind, commands[:room] if timestamp else (), repeat(timestamp // 1000))
-        found: list[Any] = list(takewhile(bool, each))
-        if not found:
+        writes = Writes()
+        taken = self._env.commands.blind(commands.part(0, room), timestamp // 1000, writes) if timestamp else 0
+        if not taken:
             return 0
         if run is None:
             self._outboxes.serial += 1
-            run = self.run = Pending(BLIND, AT_ANY, 0, [], [], {}, since=since, timestamp=timestamp)
-            run.barrier = self._outboxes.serial
+            run = self.run = Pending(BLIND, AT_ANY, 0, Writes())
+            run.since, run.timestamp, run.barrier = since, timestamp, self._outboxes.serial
             self._stream.take(run)
             self._unconfirmed.append(run)
-        assert run.tokens is not None
-        taken, writes = len(found), list(chain.from_iterable(found))
-        size_bytes = sum(map(len, commands[:taken]))
-        run.payload += writes
+        self._outboxes.tokens.add(run.payload, writes)
         run.askers += askers[:taken]
-        run.tokens.update(zip(tokens, found, strict=False))
-        self._outboxes.tokens.update(zip(tokens[:taken], repeat(run)))
-        run.size_bytes += size_bytes
-        self._size_bytes += size_bytes
+        run.size_bytes += writes.size_bytes
+        self._size_bytes += writes.size_bytes
         self._writes += len(writes)
         return taken
 
@@ -133,7 +129,7 @@ class Outbox:
         if run is None:
             return []
         assert self._records is not None
-        if self.leader:  # no earlier than the last of them has come
+        if self._stream.leader:  # no earlier than the last of them has come
             run.timestamp = max(run.timestamp, self._leader_time_us())
             run.protocol = self._uncertainty_us(run.timestamp)
         try:
@@ -156,35 +152,36 @@ class Outbox:
             self._reply(self._logged.pop(0))
 
     def _reply(self, run: Pending) -> None:
-        askers, run.askers, give, ok = run.askers, [], self._host.reply, self._host.commands.ok
+        askers, run.askers, give, ok = run.askers, [], self._host.reply, self._env.commands.ok
         for asker in askers:
             give(asker, ok)
 
     def _leader_time_us(self) -> int:
         """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
-        if self.leader == self._env.me:
-            return self._host.wall_us()
-        offset_us = self._env.peers.offset_us(self.leader)
-        return 0 if offset_us is None else self._host.monotonic_us() + offset_us
+        if self._stream.leader == self._env.me:
+            return self._env.wall_us()
+        offset_us = self._env.peers.offset_us(self._stream.leader)
+        return 0 if offset_us is None else self._env.monotonic_us() + offset_us
 
     def _uncertainty_us(self, timestamp: int) -> int:
         """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
         past, so a replica that is in sync knows exactly which writes had ended."""
-        if self.leader == self._env.me:
+        if self._stream.leader == self._env.me:
             return 0
-        lowest_us = self._host.monotonic_us() + self._env.peers.lowest_offset_us(self.leader)
+        lowest_us = self._env.monotonic_us() + self._env.peers.lowest_offset_us(self._stream.leader)
         bounds = lowest_us, self._env.applied_us.get(self._shard, 0)
-        return timestamp - max((one for one in bounds if 0 < one <= timestamp), default=timestamp)
+        return timestamp - max([one for one in bounds if 0 < one <= timestamp] or [timestamp])
 
     # ---- confirmations
 
     def confirm(self, run: Pending) -> None:
-        """Take a run that the stream no longer has."""
+        """Take a run that the stream no longer has. Earlier runs have older values, and must answer no read."""
         self._reply(run)
-        tokens, unconfirmed = self._outboxes.tokens, self._unconfirmed
-        for token in run.tokens or ():
-            if tokens.get(token) is run:
-                del tokens[token]
+        unconfirmed = self._unconfirmed
+        for earlier in unconfirmed:
+            self._outboxes.tokens.remove(earlier.payload)
+            if earlier is run:
+                break
         while unconfirmed and unconfirmed[0].number not in self._stream.sent:
             self._size_bytes -= unconfirmed[0].size_bytes
             self._writes -= len(unconfirmed.popleft().payload)

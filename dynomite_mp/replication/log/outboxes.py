@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.stream import Pending
+from dynomite_mp.replication.log.outbox_tokens import OutboxTokens
 
 
 class ShardOutbox(Protocol):
@@ -16,8 +16,7 @@ class Outboxes:
     """The acknowledged overwrites of all shards that no leader has confirmed yet."""
 
     def __init__(self) -> None:
-        self.tokens: dict[int, Pending] = {}
-        """The newest one of each token. A read of such a key must not go to a replica directly."""
+        self.tokens = OutboxTokens()
         self.serial = 0
         self.shards: list[ShardOutbox] = []
 
@@ -47,4 +46,5 @@ class OutboxHistory:
         peers = self._env.peers
         for member in filter(peers.routes.__contains__, self._since):
             self._since[member] = peers.all[member].outboxes.get(self._shard, commit)
-        self.keep_from = 1 + min((self._env.outboxes.get(self._shard, commit), *self._since.values()))
+        oldest = self._env.outboxes.get(self._shard, commit), *self._since.values()
+        self.keep_from = 1 + min(oldest)

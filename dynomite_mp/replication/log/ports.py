@@ -5,6 +5,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
 from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
+from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -174,6 +175,8 @@ class Host(Protocol):
         """That node is running, so a connection to it that is down must not wait out its backoff."""
 
     def reply(self, asker: Any, reply: bytes) -> None: ...
+
+    def reply_all(self, askers: list[Any], replies: Strings) -> None: ...
 
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
         """These replicas have every write that this node has been answered, so it may read from them directly."""

@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.protocol.log.messages import Ack
@@ -10,21 +9,18 @@ from dynomite_mp.protocol.log.messages import Ack
 WINDOW_BYTES: Final = 8 << 20  # sent to a follower and not yet applied
 
 
-@dataclass(slots=True)
 class Progress:
-    next: int = 0
-    """The next entry to send; 0 until the follower has said where it resumes."""
-    clean: int = 0
-    applied: int = 0
-    round: int = 0
-    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
-    """The last entry and the size of each Append that it has not applied."""
-    in_flight_bytes: int = 0
-    current_ms: float = 0.0
-    """When it last had every entry whose replies were given."""
-    rejoin_ms: float = 0.0
+    def __init__(self, current_ms: float, applied: int = 0) -> None:
+        self.next = 0
+        """The next entry to send; 0 until the follower has said where it resumes."""
+        self.clean, self.applied, self.round = 0, applied, 0
+        self.in_flight: deque[tuple[int, int]] = deque()
+        """The last entry and the size of each Append that it has not applied."""
+        self.in_flight_bytes = 0
+        self.current_ms = current_ms
+        """When it last had every entry whose replies were given."""
+        self.rejoin_ms = 0.0
 
-    @property
     def has_room(self) -> bool:
         return self.in_flight_bytes < WINDOW_BYTES
 
@@ -33,12 +29,14 @@ class Progress:
         self.in_flight.clear()
 
     def note_sent(self, packed: Sequence[bytes]) -> None:
-        size_bytes = sum(map(len, packed))
+        size_bytes = 0
+        for entry in packed:
+            size_bytes += len(entry)
         self.next += len(packed)
         self.in_flight.append((self.next - 1, size_bytes))
         self.in_flight_bytes += size_bytes
 
     def note_ack(self, ack: Ack) -> None:
         self.clean, self.applied, self.round = ack.clean, ack.applied, max(self.round, ack.round)
-        while self.in_flight and self.in_flight[0][0] <= ack.applied:
+        while self.in_flight and self.in_flight[0][0] <= self.applied:
             self.in_flight_bytes -= self.in_flight.popleft()[1]

@@ -42,7 +42,7 @@ class GivenUp:
 
     def __init__(self) -> None:
         self._recalls: dict[bytes, deque[Recall]] = {}  # by command, oldest first
-        self._noted: deque[tuple[float, bytes, Recall]] = deque()
+        self.noted: deque[tuple[float, bytes, Recall]] = deque()
 
     def note(self, pending: Pending, now_ms: float) -> None:
         if pending.kind != WRITE or pending.then is not None:
@@ -51,15 +51,15 @@ class GivenUp:
         for place, command in enumerate(pending.payload) if is_run else [(None, pending.payload)]:
             recall = Recall(pending.number, pending.since, place)
             self._recalls.setdefault(command, deque()).append(recall)
-            self._noted.append((now_ms, command, recall))
+            self.noted.append((now_ms, command, recall))
 
     def claim(self, command: bytes) -> Recall | None:
         recalls = self._recalls.get(command)
         return recalls.pop() if recalls else None
 
     def forget(self, before_ms: float) -> None:
-        while self._noted and self._noted[0][0] < before_ms:
-            _, command, recall = self._noted.popleft()
+        while self.noted and self.noted[0][0] < before_ms:
+            _, command, recall = self.noted.popleft()
             recalls = self._recalls.get(command)
             if recalls and recalls[0] is recall:
                 recalls.popleft()

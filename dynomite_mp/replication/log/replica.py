@@ -1,4 +1,4 @@
-"""One replica of a shard: which role it has, and the jobs of that role on its datastore connection.
+"""One replica of a shard: which role it has. jobs.py runs that role.
 
                   hears an elected leader
         no role ---------------------------> follower
@@ -8,19 +8,16 @@
           +----> isolated leader             nobody can be elected
 
 Invariants:
-- fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told;
-- one job runs at a time. A role that ends lets its job finish, because the datastore executes it anyway;
-- a replica that cannot write its files changes nothing in its datastore, which may hold the last copy of a write.
+- fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told.
 """
 
 import logging
-from collections import deque
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import BeforeMany, DatastoreTrouble, Job
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import START, Position
@@ -51,15 +48,15 @@ from dynomite_mp.replication.log.election import (
     verdict,
 )
 from dynomite_mp.replication.log.entry_log import UNLIMITED
-from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
+from dynomite_mp.replication.log.jobs import Jobs
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard, has_generation
 
 log = logging.getLogger("dynomite_mp.io")
 
-CHECK_MS: Final = 1000
 TOUCHED_MOST: Final = 4096
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
 HAS_OTHER_LOG: Final = (
@@ -73,26 +70,19 @@ AWAITS_EXPIRING_KEYS: Final = (
 )
 
 
-class Replica:
+class Replica(Jobs):
     def __init__(self, env: Environment, shard: Shard, has_crashed: bool) -> None:
-        self._env = env
-        self._host = host = env.host
-        self.shard = shard
-        origins_most = 4 * len(env.peers.all) + 16
-        self.copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
+        host, origins_most = env.host, 4 * len(env.peers.all) + 16
+        copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
+        super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
         self._copier = Copier(env, shard, self.copy, self.source)
-        self.role: Leader | Follower | None = None
         self.is_leaving = False
-        self.is_resting = False  # by an operator's order
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
         self._yields_ms = env.limits.silence_ms / 2 if is_prepared and shard.members[0] != env.me else 0.0
-        self.is_frozen = False  # see LogNode.freeze; it runs only tasks
-        self._is_connected = self._is_open = self._is_readable = self._can_lead = False
-        self._job: Job[None] | None = None
-        self._job_commands = 0  # see BeforeMany
-        self._job_ms = self._open_ms = self._check_ms = self._ballot_ms = 0.0
+        self._is_readable = self._can_lead = False
+        self._ballot_ms = 0.0
         self._trouble = ""
         self._leader = ""
         self._leaderless_ms = env.now_ms
@@ -103,7 +93,6 @@ class Replica:
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = False
         self._touched: set[bytes] = set()
-        self._tasks: deque[Job[None]] = deque()
 
     # ---- what others see
 
@@ -207,11 +196,6 @@ class Replica:
         return ""
 
     @property
-    def is_busy(self) -> bool:
-        """Whether it needs ticks every few milliseconds."""
-        return (isinstance(self.role, Leader) and self.role.is_busy) or self.role is None
-
-    @property
     def has_left(self) -> bool:
         """Whether a leaving replica may stop. It stays to vote, because two candidates would tie without it."""
         statuses = self.statuses()
@@ -230,65 +214,17 @@ class Replica:
         self._close("")
         self._set_readable(False)
 
-    def on_replies(self, replies: list[bytes]) -> None:
-        self._env.note_many(self._job_commands)
-        self._step(replies)
-
-    def pump(self) -> None:
-        """Starts the next job, if the connection is free."""
-        while self._job is None and self._is_connected and not self.is_resting:
-            now_ms = self._env.now_ms
-            if self.is_frozen and not (self._is_open and self._tasks):
-                return
-            if not self._is_open:
-                self._job = self._open() if now_ms >= self._open_ms else None
-            elif self._tasks and self.copy.contents is not Contents.UNKNOWN:
-                self._job = self._tasks.popleft()
-            else:
-                self._job = self._guarded(self.role.next_job) if self.role is not None else None
-                if self._job is None and self._is_open and now_ms > self._check_ms + CHECK_MS:
-                    self._check_ms, self._job = now_ms, self._check()
-            if self._job is None:
-                return
-            self._job_ms, self._job_commands = now_ms, 0
-            self._step(None)
-
-    def _step(self, replies: Any) -> None:
-        assert self._job is not None
-        try:
-            if replies is None:  # a job begins only if its entries can be logged
-                self.copy.log.check_room()
-            exchange = self._job.send(replies)
-        except StopIteration:
-            self._job = None
-            if self.role is None:
-                self._env.has_update = True
-        except DatastoreTrouble as trouble:
-            self._close(str(trouble))
-        except OSError as failure:
-            self._job = None
-            self._on_disk_failure(failure)
-        except Exception as defect:  # otherwise the replica would wait for this job for ever
-            self._close(f"an internal error has ended a transaction: {defect!r:.200}; report it with this node's log")
-            raise
-        else:
-            self._job_ms = self._env.now_ms
-            if isinstance(self.role, Leader):
-                self.role.step_ms = self._job_ms
-            if type(exchange) is BeforeMany:
-                self._job_commands = exchange.commands
-            elif len(exchange.payload) > LARGE_BYTES:
-                self._env.note_large(len(exchange.payload))
-            self._host.exchange(self.shard, exchange)
-
     def _guarded(self, action: Any, *arguments: Any) -> Any:
         """Anything that writes the ballot or the log can meet a full disk."""
         try:
             return action(*arguments)
         except OSError as failure:
-            self._on_disk_failure(failure)
-            self._set_leader("")  # it may have failed to enter the next epoch
+            self._on_failed_action(failure)
             return None
+
+    def _on_failed_action(self, failure: OSError) -> None:
+        self._on_disk_failure(failure)
+        self._set_leader("")  # it may have failed to enter the next epoch
 
     def _on_disk_failure(self, failure: OSError) -> None:
         self._env.has_update |= self._is_open
@@ -390,19 +326,13 @@ class Replica:
 
     # ---- messages
 
-    def on_message(self, sender: str, message: Any) -> None:
-        self._guarded(self._on_message, sender, message)
-
     def on_remote_replies(self, sender: str, shard: str, message: messages.Replies) -> None:
         if isinstance(self.role, Leader):
             self._guarded(self.role.on_remote_replies, sender, shard, message)
 
     def _on_message(self, sender: str, message: Any) -> None:
         role, kind = self.role, type(message)
-        if kind is messages.Requests:
-            if isinstance(role, Leader):
-                role.on_requests(sender, message)
-        elif kind is messages.Inquiry:
+        if kind is messages.Inquiry:
             if isinstance(role, Leader):
                 role.on_inquiry(sender, message)
         elif kind in (messages.RemoteFetch, messages.RemoteValues):
@@ -414,9 +344,6 @@ class Replica:
             self._touch(message.keys)
         elif sender not in self.shard.members or sender in self.copy.ballot.decision.lost:
             return
-        elif kind is messages.Replies:
-            if isinstance(role, Follower):
-                role.on_replies(message)
         elif kind is VoteRequest:
             self._on_vote_request(sender, message)
         elif kind is messages.Fetch:
@@ -430,16 +357,10 @@ class Replica:
             if self._votes is not None:
                 self._votes[sender] = known(Status, message.status)
                 self._env.has_update = True
-        elif isinstance(role, Leader) and role.term == message.epoch:
-            if kind is messages.Ack:
-                role.on_ack(sender, message)
-            elif kind is messages.Follow:
-                role.on_follow(sender, message.number)
-        elif isinstance(role, Follower) and role.leader == sender:
-            if kind is messages.Append:
-                role.on_append(message)
-            elif kind is messages.LogInfo:
-                role.on_log_info(message)
+        elif kind is messages.Follow and isinstance(role, Leader) and role.term == message.epoch:
+            role.on_follow(sender, message.number)
+        elif kind is messages.LogInfo and isinstance(role, Follower) and role.leader == sender:
+            role.on_log_info(message)
 
     def _on_vote_request(self, sender: str, request: VoteRequest) -> None:
         ballot, own = self.copy.ballot, self.status()

@@ -5,9 +5,10 @@ from dataclasses import astuple, dataclass, replace
 from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.datastore.interface import DatastoreTrouble
-from dynomite_mp.protocol.log.entries import START, Position, pack
+from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
-from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+from dynomite_mp.protocol.log.packing import with_checksum
+from dynomite_mp.replication.log.checksums import is_intact, sealed, unsealed
 
 FORMAT: Final = 2
 CHECKSUM_BYTES: Final = 4
@@ -97,18 +98,8 @@ class Ballot:
         was_elected = any(term == self.empty_epoch for term, _ in terms)
         return was_elected and 0 < record.term < self.empty_epoch and record.contents < Contents.LOST
 
-    @property
-    def merged_base(self) -> int:
-        return -1 if self.is_founder else self.base
-
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))
-
-
-def with_checksum(fields: tuple[Any, ...]) -> bytes:
-    """Encode the other fields of a Record."""
-    content = pack((*fields, bytes(CHECKSUM_BYTES)))[:-CHECKSUM_BYTES]
-    return content + checksum_of(content).to_bytes(CHECKSUM_BYTES, "little")
 
 
 def record_in(stored: bytes | None) -> Record | None:

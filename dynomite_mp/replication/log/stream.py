@@ -6,12 +6,13 @@ can be sent to one leader after another, and is still executed once.
 A request may be large, or slow to execute. So the same leader gets it again only after saying that it does not have it.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Request, Requests
+from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Requests
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
 from dynomite_mp.replication.log.environment import Environment
 
@@ -19,31 +20,29 @@ REQUESTS_AT_ONCE: Final = 1024
 INQUIRIES: Final = 10  # at least, within a timeout
 
 
-@dataclass(slots=True)
 class Pending:
-    kind: int
-    level: int
-    protocol: int
-    payload: Any
-    askers: list[Any] = field(default_factory=list)
-    """Who waits for its reply. With several, it is a run of commands or of blind overwrites."""
-    tokens: dict[int, Any] | None = None
-    """Of blind overwrites: the writes of the last command of each token."""
-    size_bytes: int = 0
-    deadline_ms: float = float("inf")
-    since: int = 0
-    timestamp: int = 0
-    number: int = 0
-    """Given when it is first sent, unless it has one."""
-    barrier: int = 0
-    """The serial number of the last blind overwrite that its node had acknowledged when it came."""
-    interruptions: int = 0
-    """How many datastores have failed while they executed it."""
-    then: Callable[[bytes, Sequence[int]], None] | None = None
-    """Gets the reply and Replies.after, in place of the askers."""
+    """A request until it is answered. Most of its fields are those of a Request."""
+
+    def __init__(
+        self, kind: int, level: int, protocol: int, payload: Any, askers: list[Any] | None = None,
+        deadline_ms: float = math.inf, size_bytes: int = 0, since: int = 0, timestamp: int = 0, number: int = 0,
+        then: Callable[[bytes, Sequence[int]], None] | None = None,
+    ) -> None:  # fmt: skip
+        self.kind, self.level, self.protocol, self.payload = kind, level, protocol, payload
+        self.deadline_ms, self.size_bytes, self.since, self.timestamp = deadline_ms, size_bytes, since, timestamp
+        self.askers = [] if askers is None else askers
+        """Who waits for its reply. With several, it is a run of commands or of blind overwrites."""
+        self.number = number
+        """Given when it is first sent, unless it has one."""
+        self.then = then
+        """Gets the reply and Replies.after, in place of the askers."""
+        self.barrier = 0
+        """The serial number of the last blind overwrite that its node had acknowledged when it came."""
+        self.interruptions = 0
+        """How many datastores have failed while they executed it."""
 
     def request(self) -> Request:
-        return self.number, self.kind, self.level, self.protocol, self.payload, self.since, self.timestamp
+        return Request(self.number, self.kind, self.level, self.protocol, self.payload, self.since, self.timestamp)
 
 
 class Stream:
@@ -79,7 +78,6 @@ class Stream:
     def __len__(self) -> int:
         return len(self.unsent) + len(self.sent)
 
-    @property
     def _inquiry_ms(self) -> float:
         return min(self._first_patience_ms, self._env.limits.timeout_ms / INQUIRIES)
 
@@ -119,13 +117,13 @@ class Stream:
         for at in range(0, len(fresh), REQUESTS_AT_ONCE):
             requests = [pending.request() for pending in fresh[at : at + REQUESTS_AT_ONCE]]
             self._env.send(self.leader, self._shard, Requests(self.term, self.origin, self._previous, requests))
-            self._previous = requests[-1][0]
+            self._previous = requests[-1].number
             self._through = max(self._through, self._previous)
 
     def on_replies(self, message: Replies) -> None:
         self._note_progress()
         for number, reply in message.replies:
-            if pending := self.sent.pop(number, None):
+            if (pending := self.sent.pop(number, None)) is not None:
                 self._done(pending, reply)
 
     def on_held(self, message: Held) -> None:
@@ -151,7 +149,7 @@ class Stream:
                 moved_ms = max(sent_ms, env.bulk.received_ms(self.leader, (self._shard, REPLIES)))
                 for pending in self.sent.values():
                     self._extend(pending, max(moved_ms, env.busy_ms(self.leader)))
-            self._is_inquiring, self._resend_ms = True, env.now_ms + self._inquiry_ms
+            self._is_inquiring, self._resend_ms = True, env.now_ms + self._inquiry_ms()
             env.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
         else:
             self.is_due = True
@@ -161,4 +159,4 @@ class Stream:
     def _note_progress(self) -> None:
         self._patience_ms, self._is_inquiring = self._first_patience_ms, False
         is_asked = self.leader and self._env.peers.is_current(self.leader)
-        self._resend_ms = self._env.now_ms + (self._inquiry_ms if is_asked else self._patience_ms)
+        self._resend_ms = self._env.now_ms + (self._inquiry_ms() if is_asked else self._patience_ms)

@@ -8,9 +8,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import pack, unpack
+from dynomite_mp.protocol.log.entries import unpack
 from dynomite_mp.protocol.log.messages import Contents, Fetch, Part, Receipt, known
 from dynomite_mp.protocol.log.moves import Declined, PartReceipt, Pull, Pulled, PulledPart
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.bulk import VALUES, WINDOW, Bulk
 from dynomite_mp.replication.log.follower import Follower
 from dynomite_mp.replication.log.leader import Leader

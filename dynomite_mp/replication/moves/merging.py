@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import unpack
-from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Request, Requests
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.hand_over import additions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -114,8 +115,8 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
     _, number, operations, present = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:
-        return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0
+        return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0)
     if 0 < empty_at >= known_after:
-        return number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0
+        return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[4]]
-    return number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), 0, 0
+    return Request(number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), 0, 0)

@@ -26,14 +26,14 @@ from dynomite_mp.protocol.log.entries import (
     RESERVED,
     RESTATE,
     Operation,
-    pack,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import READ_BYTES, EntryLog
 from dynomite_mp.replication.log.hand_over import existing
-from dynomite_mp.replication.log.history import BLIND_REPLY
+from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in

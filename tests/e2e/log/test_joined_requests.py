@@ -8,6 +8,7 @@ from dynomite_mp.datastore.interface import StoreOptions
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.writes import RedisCommands
 from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.slices import as_strings
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import addressed, named
 from dynomite_mp.protocol.redis.framer import replies_from
@@ -39,7 +40,7 @@ def store():
 
 def run(client, commands):
     """Return the work of a leader's executor, after its transaction."""
-    assert all(map(RedisCommands.joins, commands))
+    assert RedisCommands.joining(as_strings(commands), 0) == len(commands)
     executor = RedisStore("shard", lambda _: True, StoreOptions()).executor()
     work = executor.prepare_run(commands, 2, 0)
     job, replies = executor.run([work], b"record", lambda: 0), None

@@ -11,6 +11,7 @@ from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
 from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
+from dynomite_mp.protocol.log.slices import Writes, as_strings
 from dynomite_mp.protocol.memcache.client_text import requests_in
 from dynomite_mp.protocol.memcache.items import line_of
 from dynomite_mp.replication.log.batches import Batch
@@ -230,9 +231,9 @@ def test_an_id_of_another_replica_matches_nothing(connect):
 )
 def test_a_set_is_blind_only_if_its_reply_is_certain(text, is_blind):
     commands, get = MemcacheCommands(), as_request(b"get k")
-    writes = commands.blind(requests_in(text + b"\r\n")[0][0][0], 10**12)
-    assert (writes is not None) == is_blind
-    for write in writes or ():
+    writes = Writes()
+    assert commands.blind(as_strings([requests_in(text + b"\r\n")[0][0][0]]), 10**12, writes) == len(writes) == is_blind
+    for write in writes:
         assert commands.answer(get, write, 2, 10**12 + 59_999) == b"VALUE k 7 1\r\nv\r\nEND\r\n"
         assert commands.answer(get, write, 2, 10**12 + 60_000) == b"END\r\n"
 

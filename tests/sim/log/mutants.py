@@ -3,7 +3,8 @@
 from unittest import mock
 
 from dynomite_mp.protocol.log.entries import RELOAD
-from dynomite_mp.protocol.log.messages import Ack, Append, Contents, frame_of
+from dynomite_mp.protocol.log.framing import frame_of
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents
 from dynomite_mp.replication.copy import Copier
 from dynomite_mp.replication.datacenters import arrivals
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
@@ -117,9 +118,9 @@ def with_reloads_in_entries():
 
     def reloading(self, batch):
         yield from run(self, batch)
-        for writes in (one[4] for one in batch.entry.operations) if batch.entry else ():
-            if isinstance(writes, list) and len(writes) > 1:
-                writes[-1] = (RELOAD, *writes[-1][1:3], b"", b"", 0)
+        for at, (*head, writes, source) in enumerate(batch.entry.operations if batch.entry else ()):
+            if len(writes) > 1:
+                batch.entry.operations[at] = *head, [*writes[:-1], (RELOAD, *writes[-1][1:3], b"", b"", 0)], source
 
     return mock.patch.object(Batches, "_run", reloading)
 

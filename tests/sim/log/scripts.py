@@ -1,6 +1,7 @@
 """What scripted tests of the replication log ask of a simulated datacenter with one shard."""
 
 from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.protocol.log.framing import frame_of, opened
 from dynomite_mp.protocol.log.messages import BLIND, Requests
 from dynomite_mp.protocol.redis import transactions
 
@@ -34,24 +35,26 @@ def flush(machine, level):
 
 def delay_overwrites(machine):
     """Hold back what the machine's outbox sends, until another request follows. Return a function that ends this."""
-    env, held = machine.node._env, []
-    send_now = env.send
+    held, send_now, node = [], machine.send, machine.node
 
     def send_held():
-        while held:
+        while held and machine.node is node:
             send_now(*held.pop(0))
 
-    def send_later(member, shard, message):
-        if type(message) is not Requests:
-            return send_now(member, shard, message)
-        held.append((member, shard, message))
-        return None if all(request[1] == BLIND for request in message.requests) else send_held()
+    def send_later(member, frame):
+        sender, messages = opened(frame)
+        requests = [one for one in messages if type(one[1]) is Requests]
+        if not requests or machine.node is not node:
+            return send_now(member, frame)
+        send_now(member, frame_of(sender, [one for one in messages if type(one[1]) is not Requests]))
+        held.append((member, frame_of(sender, requests)))
+        return None if all(one.kind == BLIND for _, message in requests for one in message.requests) else send_held()
 
     def end():
-        del env.send
+        del machine.send
         send_held()
 
-    env.send = send_later
+    machine.send = send_later
     return end
 
 

@@ -345,7 +345,7 @@ class Machine:
         index, token = world.shard_index(keys[0], self.datacenter), world.token_of(keys[0])
         shard = self.node.shards[index]
         near = [one for one in self.allowed.get(shard.name, ()) if one.split("/")[0] == self.member.split("/")[0]]
-        if may_read and level == AT_ANY and not is_write and near and token not in self.node.outboxes.tokens:
+        if may_read and level == AT_ANY and not is_write and near and not self.node.outboxes.tokens.has(token):
             again = self._life, self._route, command, keys, is_write, level, asker, False
             world.carry(self.member, near[0], world.machines[near[0]]._read, self, shard, command, asker, again)
             world.at(world.limits.silence_ms * 1000, self._read_again, asker, again)
@@ -437,6 +437,10 @@ class Machine:
         if asker in self.askers:
             self.askers.remove(asker)
             self.world.at(20, asker, reply)
+
+    def reply_all(self, askers, replies):
+        for asker, reply in zip(askers, replies, strict=True):
+            self.reply(asker, reply)
 
     def allow_reads(self, shard, members):
         self.allowed[shard.name] = members

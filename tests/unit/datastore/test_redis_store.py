@@ -5,7 +5,8 @@ import pytest
 from dynomite_mp.datastore.interface import DatastoreTrouble, StoreOptions
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.watches import FLUSH
-from dynomite_mp.protocol.log.entries import MODIFY, RESERVED, Entry, pack, unpack
+from dynomite_mp.protocol.log.entries import MODIFY, RESERVED, Entry, unpack
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.redis.framer import replies_from
 from dynomite_mp.protocol.redis.requests import request
 from tests.kit.load.bare_store import BareStore
@@ -86,7 +87,7 @@ def test_an_entry_gets_no_values_from_a_flushed_datastore(replica):
 
 def test_the_latest_deadline_stops_no_follower(replica):
     replica.other.call("SET", "k", 0, "PXAT", LATEST_MS)
-    assert replica.lead("INCR", "k", now_ms=2**50).present == {b"k": LATEST_MS}
+    assert replica.lead("INCR", "k", now_ms=2**50).present.items() == [(b"k", LATEST_MS)]
     assert not replica.follow((b"k",), request("INCR", "k"), present={b"k": LATEST_MS + 500}).dirty
     assert replica.other.call("GET", "k") == b"2"
 

@@ -100,6 +100,7 @@ class CommandContext:
         self.is_alone = sum(sizes) == 1 and not self.has_moved  # after a move it runs the log
         self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
+        self.conversations.plain_scripts.clear()
         self._topology, self._shard_keys = topology, {}
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.remote = [node for node in topology.nodes() if node.dc != topology.local.dc]

@@ -132,6 +132,7 @@ class Dispatcher:
 
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish
+        service.wanted_keys = self._execution.awaited
         self.context.broadcasts.handlers["copies"] = service.copies
         self._transactions.note_many = service.note_many
         self._slow.on_new_datastore()
@@ -191,6 +192,7 @@ class Dispatcher:
         """Do the periodic work of all parts. Called once a second."""
         self._blocked.look_again()
         self._execution.forget_old()
+        self.context.conversations.plain_scripts.clear()  # their next calls mark them as recently used
         self._events.tick()
         self._evictions.tick()
         self._auth.tick()

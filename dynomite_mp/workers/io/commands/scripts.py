@@ -13,9 +13,11 @@ from typing import Final
 
 from dynomite_mp.enums import ClusterMode, Consistency
 from dynomite_mp.protocol.redis import script_rights, transactions
+from dynomite_mp.protocol.redis.commands import COMMAND_IDS
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import (
+    NAMES,
     flushing_by_database,
     flushing_by_key,
     guarded,
@@ -24,7 +26,7 @@ from dynomite_mp.protocol.redis.script_guard import (
     may_see_position,
     needs_guard,
 )
-from dynomite_mp.protocol.redis.script_notes import name_of, says_no_writes
+from dynomite_mp.protocol.redis.script_notes import CACHED_BYTES, name_of, says_no_writes
 from dynomite_mp.protocol.redis.shown_words import shortened
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
@@ -36,6 +38,7 @@ KEPT_BYTES: Final = 64 << 20
 ENTRY_BYTES: Final = 300  # overhead per script, in addition to its text
 CALLS_MOST: Final = 64  # different scripts of one session
 NO_SCRIPT: Final = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
+PLAIN_IDS: Final = {name.encode(): COMMAND_IDS[name] for name in ("eval", "evalsha")}
 WITH_TEXT: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 
 
@@ -156,12 +159,27 @@ class Scripts:
 
     def _forget(self) -> None:
         self._texts.clear()
+        self._context.conversations.plain_scripts.clear()
         self._size_bytes = 0
 
     def _by_text(self, session: Session, words: list[bytes]) -> Verdict:
         self.keep(words[1])
         checked = self._replacing(session, words, words, session.database)
+        self._note_if_plain(session, words, words[1])
         return self._run(session, checked) or (None if checked is words else Instead(request(*checked)))
+
+    def _note_if_plain(self, session: Session, sent: list[bytes], text: bytes) -> None:
+        """Let the request path send this client's next calls by itself, if no argument can make them need a guard."""
+        conversations, name, worst = self._context.conversations, sent[0].lower(), [b"EVAL", text, b"0", *NAMES]
+        if name not in PLAIN_IDS or len(text) > CACHED_BYTES or session.is_attended or not conversations.is_logged:
+            return
+        known = conversations.plain_scripts.setdefault(session.conn, {})
+        if name == b"eval":  # SLOWLOG shows the form that was used last
+            known.pop((session.database, PLAIN_IDS[b"evalsha"], name_of(text)), None)
+        known.pop((session.database, PLAIN_IDS[b"eval"], text), None)
+        if len(known) < CALLS_MOST and self._guarded(worst, session.database) is worst:
+            head = b"" if name == b"eval" else request(b"EVAL", text).partition(b"\n")[2]
+            known[session.database, PLAIN_IDS[name], sent[1]] = head
 
     def _call(self, session: Session, words: list[bytes]) -> Verdict:
         if not self._functions.is_known:
@@ -175,6 +193,7 @@ class Scripts:
             return Later(self._find_and_run(session, words))
         self._texts.move_to_end(name)
         whole = [WITH_TEXT[words[0].lower()], self._texts[name], *words[2:]]
+        self._note_if_plain(session, words, whole[1])
         words = self._replacing(session, words, whole, session.database)
         return self._run(session, words) or Instead(request(*words))
 

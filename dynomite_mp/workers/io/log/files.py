@@ -10,43 +10,31 @@
     SHARD/changes              see changed_keys
     SHARD/scratch              see scratch; it is unlinked at once
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
-    SHARD/entries-N, outbox-N  segments; N is the number of the first record
+    SHARD/entries-N, outbox-N  see segments; N is the number of the first record
     SHARD/newest               the N of the newest segment of entries, so that its loss is noticed
-
-A record is its length and its CRC-32, four bytes each and little-endian, and then its bytes. Appending is one write to
-the page cache, which outlives the process. The replication process syncs the segments (workers.replication.file_sync).
 """
 
 import contextlib
 import ctypes
-import errno
 import logging
 import os
 import re
-import shutil
 import struct
-from array import array
-from bisect import bisect_right
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from itertools import pairwise
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp import page_cache
-from dynomite_mp.checked_files import UNREADABLE, content_of
+from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
-from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 from dynomite_mp.workers.io.log.scratch import ScratchFile
+from dynomite_mp.workers.io.log.segments import SegmentFiles, SpareSpace
 
 log = logging.getLogger("dynomite_mp.io")
 
-SEGMENT_BYTES: Final = 4 << 20
-SEGMENTS_LEAST: Final = 4  # that stay on a full disk
-SPARE_BYTES: Final = 8 << 20
-HEAD: Final = struct.Struct("<II")
 AT_FDCWD, STATX_BTIME = -100, 0x800
 SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(\.[0-9]+)?")
 STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the birth time
@@ -68,226 +56,6 @@ def log_ids_in(directory: Path) -> set[int]:
         with contextlib.suppress(OSError, DatastoreTrouble):
             found |= {ballot.log_id} if (ballot := ballot_in(content_of(directory / name / "ballot"))) else set()
     return found
-
-
-@dataclass(slots=True)
-class Segment:
-    first: int
-    path: Path
-    size_bytes: int
-    ends: "array[int] | None" = None
-    """Where each record ends; read when it is first needed."""
-    damaged: list[int] = field(default_factory=list)
-    """The places of the records that fail their checksums, and are followed by one that does not."""
-
-    def index(self) -> "array[int]":
-        """Up to the last intact record that can be found."""
-        if self.ends is None:
-            content, at, intact, self.ends = memoryview(_content_of(self.path)), 0, 0, array("Q")
-            while at + HEAD.size <= len(content):
-                size, checksum = HEAD.unpack_from(content, at)
-                record = content[at + HEAD.size : at + HEAD.size + size]
-                if not size or len(record) < size or len(self.ends) > intact + 1:
-                    break  # behind a wrong length, the records cannot be numbered
-                at += HEAD.size + size
-                self.ends.append(at)
-                if is_intact(record, checksum):
-                    self.damaged += range(intact, len(self.ends) - 1)
-                    intact = len(self.ends)
-            del self.ends[intact:]
-        return self.ends
-
-
-def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
-    """A file that is gone or unreadable counts as damaged, so that the replica goes on without it."""
-    try:
-        with path.open("rb") as file:
-            file.seek(start)
-            return file.read(size_bytes)
-    except OSError as failure:
-        if failure.errno not in (errno.ENOENT, *UNREADABLE):
-            raise
-        return b""
-
-
-class SpareSpace:
-    """An entry is logged after the datastore has executed it. If a full disk refused it then, the datastore would be
-    ahead of its log, and could need a full sync. So that write gets this space, and the replica stops afterwards.
-
-    `first` makes the other writes without which the replica must not go on."""
-
-    def __init__(self, path: Path, first: Callable[[], None] = lambda: None) -> None:
-        self._path = path
-        self._first = first
-        self.is_reserved = False
-
-    def reserve(self) -> None:
-        self._first()
-        with self._path.open("ab") as file:
-            os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
-        self.is_reserved = True
-
-    def spend(self, failure: OSError) -> bool:
-        """Frees the space if the disk is full. Returns whether the write that has failed should be repeated."""
-        if failure.errno not in (errno.ENOSPC, errno.EDQUOT) or not self.is_reserved:
-            return False
-        self.is_reserved = False
-        self._path.unlink(missing_ok=True)
-        return True
-
-
-class SegmentFiles:
-    """See replication.log.ports.Records. The newest segment may be empty; its name keeps the numbering."""
-
-    def __init__(self, directory: Path, name: str, *, spare: SpareSpace | None = None) -> None:
-        self._directory = directory
-        self._note = directory / "newest" if name == "entries" else None
-        self._spare = spare
-        self._name = name
-        self._fd = -1
-        self._readable_from = 0
-        paths = sorted(directory.glob(f"{name}-*[0-9]"))
-        self._segments = [Segment(int(path.name.rpartition("-")[2]), path, path.stat().st_size) for path in paths]
-        self._segments = self._segments or [self._new_segment(1)]
-        newest = self._segments[-1]
-        self.was_damaged = bool(newest.size_bytes != (newest.index() or [0])[-1] or newest.damaged)
-        if self.was_damaged:
-            log.warning("%s is torn or damaged; its intact records are kept", newest.path)
-        noted = unsealed(_content_of(self._note)) if self._note else None
-        if noted and (not paths or noted[0] > newest.first):
-            log.warning("%s lacks its newest segment of entries", directory)
-            self.was_damaged = True
-        self._reopen()
-
-    @property
-    def first(self) -> int:
-        return max(self._segments[0].first, self._readable_from)
-
-    def _new_segment(self, first: int) -> Segment:
-        path = self._directory / f"{self._name}-{first:020d}"
-        path.touch(0o600)
-        return Segment(first, path, 0, array("Q"))
-
-    def _reopen(self, records: int | None = None) -> None:
-        """Appends go to the newest segment from now on, behind so many of its records."""
-        newest = self._segments[-1]
-        ends = newest.index()
-        del ends[len(ends) if records is None else records :]
-        newest.size_bytes, self.last = ends[-1] if ends else 0, newest.first + len(ends) - 1
-        self.close()
-        self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC | os.O_CREAT, 0o600)
-        os.ftruncate(self._fd, newest.size_bytes)
-        self._note_newest()
-
-    def _note_newest(self) -> None:
-        if self._note is not None:
-            with contextlib.suppress(OSError):  # a full disk is reported when an entry is appended
-                self._note.write_bytes(sealed((self._segments[-1].first,)))
-
-    def _drop(self, start: int, end: int) -> None:
-        """Old segments go oldest first and new ones newest first, so that a kill leaves no gap."""
-        doomed = self._segments[start:end]
-        for segment in doomed if end < len(self._segments) else reversed(doomed):
-            segment.path.unlink(missing_ok=True)
-        del self._segments[start:end]
-
-    def append(self, records: Sequence[bytes]) -> None:
-        if not records:
-            if self._spare is not None and not self._spare.is_reserved:
-                self._spare.reserve()
-            return
-        try:
-            self._append(records)
-        except OSError as failure:
-            if self._spare is None or not self._spare.spend(failure):
-                raise
-            self._append(records)
-
-    def _append(self, records: Sequence[bytes]) -> None:
-        if self._segments[-1].size_bytes >= SEGMENT_BYTES:
-            self._segments.append(self._new_segment(self.last + 1))
-            self._reopen()
-        newest = self._segments[-1]
-        parts, ends, end = [], [], newest.size_bytes
-        for record in records:
-            parts += [HEAD.pack(len(record), checksum_of(record)), record]
-            end += HEAD.size + len(record)
-            ends.append(end)
-        content = b"".join(parts)
-        try:
-            written = os.pwrite(self._fd, content, newest.size_bytes)
-            while written < len(content):
-                written += os.pwrite(self._fd, memoryview(content)[written:], newest.size_bytes + written)
-        except OSError:
-            os.ftruncate(self._fd, newest.size_bytes)
-            raise
-        newest.index().extend(ends)
-        newest.size_bytes = end
-        self.last += len(records)
-
-    def read(self, number: int, size_bytes: int) -> list[bytes]:
-        place = bisect_right(self._segments, number, key=lambda segment: segment.first) - 1
-        segment = self._segments[place]
-        ends, at = segment.index(), number - segment.first
-        if at >= len(ends):
-            return self._skip_damage(segment, self._segments[place + 1].first)
-        start = ends[at - 1] if at else 0
-        stop = max(at + 1, bisect_right(ends, start + size_bytes))
-        content, found = _content_of(segment.path, start, ends[stop - 1] - start), []
-        for begin, end in pairwise([start, *ends[at:stop]]):
-            record = content[begin - start + HEAD.size : end - start]
-            if not record or not is_intact(record, HEAD.unpack_from(content, begin - start)[1]):
-                break
-            found.append(record)
-        return found or self._skip_damage(segment, number + 1)
-
-    def _skip_damage(self, segment: Segment, following: int) -> list[bytes]:
-        log.error("%s is damaged before its record %d; only the later records are used", segment.path, following)
-        self._readable_from = following
-        return []
-
-    def truncate(self, last: int) -> None:
-        self._readable_from = min(self._readable_from, last + 1)
-        place = max(bisect_right(self._segments, last + 1, key=lambda segment: segment.first), 1)
-        self._drop(place, len(self._segments))
-        self._reopen(last + 1 - self._segments[-1].first)
-        if self.last != last:  # the segment is damaged before that record
-            self.reset(last)
-
-    def reset(self, last: int) -> None:
-        self._drop(0, len(self._segments) - 1)
-        self._reopen(0)
-        self._readable_from = 0
-        old, path = self._segments[0].path, self._directory / f"{self._name}-{last + 1:020d}"
-        old.rename(path)
-        self._segments, self.last = [Segment(last + 1, path, 0, array("Q"))], last
-        self._note_newest()
-
-    def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
-        size_bytes, count = sum(segment.size_bytes for segment in self._segments), 0
-        for segment, following in zip(self._segments, self._segments[1:], strict=False):
-            is_spare = following.first <= keep_from and size_bytes - segment.size_bytes >= least_bytes
-            if not (is_spare or size_bytes > most_bytes):
-                break
-            size_bytes, count = size_bytes - segment.size_bytes, count + 1
-        self._drop(0, count)
-
-    def first_within(self, most_bytes: int) -> int:
-        """The records also leave as much of the disk free as they take, because the datastore may be on it."""
-        size_bytes = sum(segment.size_bytes for segment in self._segments)
-        if size_bytes > SEGMENTS_LEAST * SEGMENT_BYTES:
-            share_bytes = (size_bytes + shutil.disk_usage(self._directory).free) // 2
-            most_bytes = min(most_bytes, max(share_bytes, SEGMENTS_LEAST * SEGMENT_BYTES))
-        for segment in self._segments:
-            if size_bytes <= most_bytes:
-                break
-            size_bytes -= segment.size_bytes
-        return segment.first
-
-    def close(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
 
 
 class ShardFiles:

@@ -7,16 +7,14 @@ import asyncio
 import contextlib
 import gc
 import logging
-import math
 import secrets
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import DatastorePersistence
-from dynomite_mp.datastore.interface import Datastore, Exchange, StoreOptions
+from dynomite_mp.datastore.interface import Datastore, StoreOptions
 from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
@@ -31,6 +29,7 @@ from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shard
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.conflicts import ConflictTally
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
+from dynomite_mp.workers.io.log.host import LogHost
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
 from dynomite_mp.workers.io.log.store_link import StoreLink
@@ -44,7 +43,6 @@ SKEW_MS_MOST: Final = 1000  # the default of max_clock_skew_ms is too wide for l
 COLLECT_EVERY: Final = 200_000, 1, 60
 """Thresholds of the garbage collector. An entry has thousands of objects for a moment, and no cycles. The second
 generation stays small, because collecting it delays heartbeats."""
-TICKS_LEAST: Final = 11  # in `peer_silence_ms`: about two for each heartbeat, unless the log is busy
 POLL_S: Final = 0.002
 LEAVE_S: Final = 1.0
 STRANGER_S: Final = 3
@@ -65,7 +63,7 @@ def limits_of(config: Config) -> Limits:
     return limits._replace(is_cache=is_cache, reads_remote=config.read_other_datacenters, homes=homes)
 
 
-class LogService:
+class LogService(LogHost):
     """`on_readable(bool)` hears whether this node's datastore serves the reads of all its shards."""
 
     def __init__(
@@ -76,32 +74,24 @@ class LogService:
         limits: Limits,
         on_readable: Callable[[bool], None],
     ) -> None:
+        super().__init__(context, path)
         self._limits = limits
-        self._context = context
         self._path = path
-        self._log_path = path.log
         self._on_readable = on_readable
         self._directory = log_directory(context.data_dir)
         self._kind = LOG_STORES[context.config.data_store]
-        self._shift_us = context.config.debug_clock_offset_ms * 1000
         path.log.part_bytes = context.config.max_value_bytes
         self._mark = RunningMark(self._directory)
         self._files: dict[str, ShardFiles] = {}
-        self._links: dict[str, StoreLink] = {}
         self._readable: dict[str, bool] = {}
-        self._peers: dict[str, list[PeerLink]] = {}
         self._silent: dict[str, int] = {}  # for how many seconds each has been connected without a heartbeat
         self._racks: dict[str, int] = {}
         self._addresses: dict[str, str] = {}
-        self._is_resting = self._is_leaving = self._is_closed = False
-        self._tick_s = 0.0
+        self._is_resting = self._is_leaving = False
         self.commands = self._kind.commands
         self.own_flushes = 0  # see StoreOptions
-        self.reply = path.log.reply
         self.conflicts = ConflictTally(self.commands.split_key)
         self.note_conflict = self.conflicts.note
-        self._awaited: set[bytes] = set()  # keys that another datacenter has been asked for
-        self.tell_written: Callable[[Sequence[bytes]], object] = lambda _keys: None
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
         path.conversations.log = self
@@ -209,10 +199,6 @@ class LogService:
             self.node.on_link(member_of(link.node), link.is_up and link.is_ours, has_ended=link.has_ended)
             self._log_path.wake()
 
-    def on_frame(self, frame: bytes) -> None:
-        if not self._is_closed:
-            self.node.on_frame(frame)
-
     def note_large(self, size_bytes: int) -> None:
         if not self._is_closed:
             self.node.read_clock()
@@ -226,39 +212,6 @@ class LogService:
     def _on_datastore(self, shard: Shard, is_up: bool) -> None:
         self.node.on_datastore(shard, is_up)
         self._log_path.wake()
-
-    def _on_replies(self, shard: Shard, replies: list[bytes]) -> None:
-        self._log_path.wake()
-        self.node.on_datastore_replies(shard, replies)
-
-    def flush(self) -> None:
-        if not self._is_closed:
-            self.node.flush()
-            if self.node.peers.suspects:
-                self._check_links()
-
-    def _check_links(self) -> None:
-        """Frames get no reply, so a connection cannot tell by itself that an idle peer is unresponsive."""
-        while self.node.peers.suspects:
-            member, silent_ms = self.node.peers.suspects.popitem()
-            for link in self._peers.get(member, ()):
-                if link.conn is not None and link.is_up:
-                    link.conn.check(silent_ms)
-
-    def is_busy(self) -> bool:
-        """Returns whether it needs ticks every few milliseconds."""
-        return not self._is_closed and self.node.is_busy
-
-    def tick(self) -> bool:
-        if self._is_closed:
-            return False
-        now_s = time.monotonic()
-        if now_s < self._tick_s and not self.node.is_busy:
-            return False
-        self._tick_s = now_s + self._context.config.peer_silence_ms / 1000 / TICKS_LEAST
-        self.node.tick()
-        self._log_path.wake()
-        return self.node.is_busy
 
     def set_state(self, state: NodeState) -> None:
         self.set_resting(state in (NodeState.STANDBY, NodeState.WRITES_ONLY))
@@ -401,12 +354,6 @@ class LogService:
 
     # ---- replication.log.ports.Host
 
-    def monotonic_us(self) -> int:
-        return time.monotonic_ns() // 1000
-
-    def wall_us(self) -> int:
-        return time.time_ns() // 1000 + self._shift_us
-
     def nonce(self) -> int:
         return (1 << 40) + secrets.randbits(61)
 
@@ -421,25 +368,13 @@ class LogService:
         user, password = (store.user, store.password) if store else (None, None)
         secret, databases = secrets.token_hex(16).encode(), config.copied_databases
         options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
-        options = options._replace(clock_ms=lambda: self.wall_us() // 1000, own_flushes=lambda: self.own_flushes)
+        options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes)
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
         return keys_in(self._context.config, shard.ranges)
-
-    def exchange(self, shard: Shard, exchange: Exchange) -> None:
-        self._links[shard.name].exchange(exchange)
-
-    def send(self, member: str, frame: bytes) -> None:
-        links = self._peers[member]
-        link = links[0] if len(links) == 1 else min(links, key=_backlog_bytes)
-        self._log_path.send(link.conn, frame)
-
-    def send_now(self, member: str, frame: bytes) -> None:
-        link = min(self._peers[member], key=_backlog_bytes)
-        self._log_path.send(link.conn, frame, is_urgent=True)
 
     def reconnect(self, member: str) -> None:
         for link in self._peers.get(member, ()):
@@ -454,11 +389,6 @@ class LogService:
         self._log_path.serve_reads(self._indexes[shard.name], is_readable)
         self._on_readable(all(self._readable.values()))
 
-    def on_written(self, keys: Sequence[bytes]) -> None:
-        if self._awaited:
-            self._awaited.difference_update(keys)
-        self.tell_written(keys)
-
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config
         owned, others = self._by_replica([key for key in keys if _has_owner(config, key)])
@@ -466,13 +396,6 @@ class LogService:
             replica.reload(own)
         if others:
             next(iter(self.node.replicas.values())).remove(others)
-
-    def count(self, name: str, amount: int = 1) -> None:
-        self._context.port.slab.count(name, amount)
-
-
-def _backlog_bytes(link: PeerLink) -> float:
-    return link.conn.waiting_bytes if link.conn is not None and link.is_up else math.inf
 
 
 def _remote_shards(topology: Topology) -> dict[str, list[Shard]]:

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import os
-import time
 from collections.abc import Callable
 from typing import Final
 
@@ -44,9 +43,8 @@ class StoreLink:
         self._on_replies = on_replies
         self.on_large = on_large
         self._loop = asyncio.get_running_loop()
-        self._conn: ExchangeConn | None = None
+        self.conn: ExchangeConn | None = None
         self._up_since_s: float | None = None
-        self._unanswered: tuple[bytes, int] | None = None
         self._is_closed = self._is_suspended = False
         self._connecting: asyncio.Task[None] | None = None
         self._listings = KeyListings(store, dialect)
@@ -54,19 +52,16 @@ class StoreLink:
         self._start()
 
     def exchange(self, exchange: Exchange) -> None:
-        assert self._conn is not None
+        assert self.conn is not None
         if type(exchange) is KeyPage:
             page = self._listings.page(int(exchange.payload))
             self._page = self._loop.call_later(0 if len(page) > 1 else LISTING_S, self._give_page, page)
         else:
-            self._conn.exchange(*exchange)
-            self._unanswered = exchange.payload, time.monotonic_ns()
+            self.conn.exchange(*exchange)
 
     def unanswered(self) -> tuple[bytes, int]:
         """Return the requests of the exchange in flight, and for how many nanoseconds it has waited."""
-        if self._unanswered is None:
-            return b"", 0
-        return self._unanswered[0], time.monotonic_ns() - self._unanswered[1]
+        return (b"", 0) if self.conn is None or self._up_since_s is None else self.conn.unanswered()
 
     def _give_page(self, page: list[bytes]) -> None:
         self._on_replies(page)
@@ -80,14 +75,14 @@ class StoreLink:
     def close(self) -> None:
         self._is_closed = True
         self._end_listings()
-        if self._conn is not None:
-            self._conn.close()
+        if self.conn is not None:
+            self.conn.close()
 
     def suspend(self, is_suspended: bool) -> None:
         """A suspended link has no connection, as if the datastore were down."""
         self._is_suspended = is_suspended
-        if is_suspended and self._conn is not None:
-            self._conn.close()
+        if is_suspended and self.conn is not None:
+            self.conn.close()
 
     def _start(self) -> None:
         if self._is_suspended and not self._is_closed:
@@ -106,8 +101,8 @@ class StoreLink:
             sock.close()
             self._start()
             return
-        self._conn = ExchangeConn(self._path, self)
-        self._conn.open(sock, SECURITY.to_datastore())
+        self.conn = ExchangeConn(self._path, self)
+        self.conn.open(sock, SECURITY.to_datastore())
 
     # ---- called by ExchangeConn
 
@@ -116,20 +111,18 @@ class StoreLink:
         conn.exchange(login + self._dialect.ping, 2 if login else 1)
 
     def on_replies(self, replies: list[bytes]) -> None:
-        self._unanswered = None
-        if self._up_since_s is not None:
-            self._on_replies(replies)
-        elif any(map(self._dialect.refusal, replies)):  # it is loading, or refuses the password
-            assert self._conn is not None
-            self._conn.close()
+        """Take the replies to the login. Later ones go from the connection straight to their reader."""
+        assert self.conn is not None
+        if any(map(self._dialect.refusal, replies)):  # it is loading, or refuses the password
+            self.conn.close()
         else:
+            self.conn.on_replies = self._on_replies
             self._up_since_s = self._loop.time()
             self._on_change(True)
 
     def on_lost(self, _conn: ExchangeConn, error: int) -> None:
         log.debug("the log's connection to the datastore has ended: %s", os.strerror(error) if error else "closed")
-        up_since_s, self._up_since_s, self._conn = self._up_since_s, None, None
-        self._unanswered = None
+        up_since_s, self._up_since_s, self.conn = self._up_since_s, None, None
         self._end_listings()
         if up_since_s is not None and not self._is_closed:
             self._on_change(False)

@@ -30,12 +30,14 @@ cdef class Conversations:
     cdef uint64_t busy_turn         # up to this turn tasks may wait for the event loop
     cdef public object log          # workers.io.log.service.LogService, in the io worker that has it
     cdef public object dispatcher
+    cdef readonly dict plain_scripts
     cdef public bint has_older_nodes
     cdef public bint attends_all
 
     cdef int handle(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int handle_unknown(self, ClientConn client, const char* p, RequestScan* scan) except -1
     cdef bint is_told(self, ClientConn client) except -1
+    cdef object plain_script(self, ClientConn client, const char* p, const RequestScan* scan, const CommandRow* row)
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
     cdef int start_deferred(self) except -1

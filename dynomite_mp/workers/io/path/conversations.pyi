@@ -15,6 +15,9 @@ class Conversations:
     dispatcher: Dispatcher | MemcacheDispatcher | None
     log: LogService | None
     """Only the first io worker has it."""
+    plain_scripts: dict[object, dict[tuple[int, int, bytes], bytes]]
+    """By client: the scripts that need nothing of the dispatcher when they have keys. Each is named by its database,
+    its command's id and the first argument. Its value replaces the first two words, unless it is empty."""
     has_older_nodes: bool
     """Some nodes support neither transactions nor databases."""
     attends_all: bool

@@ -48,7 +48,7 @@ cdef class Conversations:
         self.steps = steps
         self.owners = owners
         self.answers = answers
-        self.askers, self.deferred = set(), {}
+        self.askers, self.deferred, self.plain_scripts = set(), {}, {}
         buf_init(&self.addressed)
 
     def __dealloc__(self):
@@ -83,12 +83,24 @@ cdef class Conversations:
     def count_error(self):
         self.path.slab.add(self.path.cells.error_responses, 1)
 
+    cdef object plain_script(self, ClientConn client, const char* p, const RequestScan* scan, const CommandRow* row):
+        """Return the request's value in `plain_scripts`, or None."""
+        cdef dict known = self.plain_scripts.get(client)
+        if known is None or client.is_attended or scan.argc < 4 or p[scan.args[2].off] == c'0':
+            return None
+        return known.get((client.database, row.id, p[scan.args[1].off:scan.args[1].off + scan.args[1].len]))
+
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1:
         cdef int taken
         if row.routing == ROUTING_REFUSED and self.protocol.error_closes(row.refuse_code):
             return self.path.protocol_error(client, row.refuse_code)
         if row.local_code in (LOCAL_HELLO, LOCAL_RESET) and queue_len(&client.queue):
             return self.answers.hold(client, 0, False)  # replies awaited belong to the old protocol
+        if row.session == SESSION_DISPATCHER and (head := self.plain_script(client, p, scan, row)) is not None:
+            if not head:
+                return self.send(client, p, scan, row, client.database)
+            rest = p[scan.args[1].off + scan.args[1].len + 2:scan.pos]
+            return self.send_bytes(client, b"*%d\r\n%b%b" % (scan.argc, head, rest), client.database)
         if self.dispatcher is not None and (
                 client.is_attended or row.session == SESSION_DISPATCHER or row.routing == ROUTING_REFUSED):
             verdict = self.dispatcher.attend(self.session_of(client), row.id, self.protocol.arguments(p, scan))

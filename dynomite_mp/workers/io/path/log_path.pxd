@@ -3,6 +3,7 @@ cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
+from dynomite_mp.replication.log.outbox_tokens cimport OutboxTokens
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.frames cimport ReplyScan
 from dynomite_mp.workers.io.path.answers cimport Answers
@@ -35,10 +36,11 @@ cdef class LogPath:
     cdef object service             # None in an io worker that leaves the log to the first one
     cdef list coordinators          # by shard
     cdef Gathering gathering
+    cdef list spare_askers          # used again, so that a request makes no object
     cdef object timer               # calls act every millisecond while requests are gathered
     cdef bint is_timed
     cdef bint has_event             # the log has events that it has not acted on
-    cdef dict outbox                # Outboxes.tokens
+    cdef OutboxTokens outbox
     cdef uint32_t* ends             # the last token of each range, ascending
     cdef uint32_t* shards           # the shard of each range
     cdef size_t ranges
@@ -67,6 +69,7 @@ cdef class LogPath:
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
+    cdef int give(self, object waiting, const char* p, size_t n) except -1
     cdef int tell_late(self, bytes asked, Request* part) except -1
     cpdef int send(self, PeerOutConn conn, bytes frame, bint is_urgent=*) except -1
     cdef bint admits(self, PeerOutConn conn, size_t n) noexcept
@@ -79,7 +82,7 @@ cdef class LogPath:
 @cython.no_gc
 cdef class LogAsker(Gathered):
     cdef Request* request
-    cdef bytes asked
+    cdef bytes asked                # the client's request, if its command is another
     cdef list waking                # the keys of a write for which clients wait
 
 
@@ -88,3 +91,6 @@ cdef class ExchangeConn(TargetConn):
     cdef ReplyScan scan
     cdef size_t wanted
     cdef list replies
+    cdef bytes payload              # of the exchange in flight
+    cdef uint64_t asked_ns
+    cdef public object on_replies

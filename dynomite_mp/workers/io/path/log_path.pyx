@@ -12,11 +12,15 @@ Invariant: only the log writes a replicated key. A peer that asks for a write, b
 refused.
 """
 
+from cpython.ref cimport Py_REFCNT
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp
 
 from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
+from dynomite_mp.replication.log.outbox_tokens cimport OutboxTokens
+from dynomite_mp.ipc.clock cimport monotonic_ns
+from dynomite_mp.protocol.log.slices cimport Strings
 from dynomite_mp.membership.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.ipc.counters cimport cell_index
 from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
@@ -52,6 +56,7 @@ cdef enum:
     TOUCH_PERIOD_BITS = 28          # a key that is read is touched in every period of 2 ** 28 ns, about 0.27 s
     HASHED_BYTES_MOST = 256
     DIRECT_RACKS_MOST = 64
+    SPARE_ASKERS_MOST = 8192
     GATHERING_MS = 1                # the period of the timer
     GATHERING_REST_NS = 120000      # between turns; without it, each returning client would wake this process
 
@@ -70,7 +75,8 @@ cdef class LogPath:
         self.owners = owners
         self.answers = answers
         self.targets = targets
-        self.outbox, self.touched, self.blocked = {}, {}, {}
+        self.outbox, self.touched, self.blocked = OutboxTokens(), {}, {}
+        self.spare_askers = []
         self.unflushed = []
         self.gathering = Gathering(())
         self.sample_mask = ~<uint64_t>0
@@ -98,7 +104,7 @@ cdef class LogPath:
         self.service, self.coordinators = service, list(coordinators)
         self.in_order = None if service is None else service.commands.in_order
         self.touched = {}
-        self.outbox = {} if outboxes is None else outboxes.tokens
+        self.outbox = OutboxTokens() if outboxes is None else outboxes.tokens
         for asker in self.gathering.connect(coordinators):
             asker.shard = self.shard_of((<LogAsker>asker).request.token)
         self.owners.is_logged = True
@@ -181,7 +187,7 @@ cdef class LogPath:
         if request.conflict == CONFLICT_LEAD or memmem(p, n, <char*>LOG_KEY, len(LOG_KEY)) != NULL:
             return self.submit(request, row, p, n)  # the leader refuses a key of the log
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
-                self.outbox and (request.is_wide or row.is_planned or request.token in self.outbox))):
+                self.outbox.runs and (request.is_wide or row.is_planned or self.outbox.has(request.token)))):
             return self.submit(request, row, p, n)
         request.mode = PLAN_ONE_READ
         return self.read_next(request, row, p, n, request.parent == NULL)
@@ -253,7 +259,9 @@ cdef class LogPath:
             return REFUSED
         if not (request.is_write or request.leads_tried):
             self.note_read(request, p, n)
-        asker = LogAsker.__new__(LogAsker)
+        asker = self.spare_askers.pop() if self.spare_askers else None
+        if asker is None or Py_REFCNT(asker) > 1:   # its holder must never answer another client's request
+            asker = LogAsker.__new__(LogAsker)
         asker.request = request
         request.refs += 1
         self.path.in_flight += 1
@@ -263,7 +271,7 @@ cdef class LogPath:
         asker.shard, asker.token = self.shard_of(request.token), -1 if request.is_wide else <int64_t>request.token
         if n > LARGE_VALUE_BYTES:
             self.service.note_large(n)
-        asker.asked = p[:n]
+        asker.set_text(p, n)
         asker.is_write = request.is_write or is_ordered
         asker.level, asker.protocol = LOG_LEVELS[request.level], 2 + request.group
         if self.blocked and request.is_write and request.client != NULL and isinstance(
@@ -273,9 +281,11 @@ cdef class LogPath:
                 (<SourceConn>request.client).waking_tail = (<SourceConn>request.client).queue.tail
         if request.level == LEVEL_ONE and not asker.is_write:       # the outbox may have the reply
             self.has_event = True
-            self.coordinators[asker.shard].submit(asker, asker.asked, asker.token, False, asker.level, asker.protocol)
+            self.coordinators[asker.shard].submit(asker, asker.command, asker.token, False, asker.level, asker.protocol)
         else:
-            asker.command = self.in_order(asker.asked) if is_ordered else asker.asked
+            if is_ordered:
+                asker.asked = p[:n]
+                asker.command = self.in_order(asker.asked)
             asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
             self.gathering.add(
                 asker, <size_t>request.client,
@@ -285,25 +295,40 @@ cdef class LogPath:
         return TAKEN
 
     def reply(self, object waiting, bytes reply):
+        self.give(waiting, reply, len(reply))
+
+    def reply_all(self, list askers, Strings replies not None):
+        cdef Py_ssize_t at
+        if len(askers) != replies.used:
+            raise ValueError(f"the leader has given {replies.used} replies to {len(askers)} requests")
+        for at in range(replies.used):
+            self.give(askers[at], replies.slices[at].p, replies.slices[at].n)
+
+    cdef int give(self, object waiting, const char* p, size_t n) except -1:
         """`waiting` is a LogAsker, or the callback of a request that the node has made itself."""
         if type(waiting) is not LogAsker:
-            waiting(reply)
-            return
+            waiting(p[:n])
+            return 0
         cdef LogAsker asker = <LogAsker>waiting
         cdef Request* request = asker.request
         assert request != NULL, "a request is answered once"
         asker.request = NULL
         self.path.in_flight -= 1
         self.gathering.note_reply(asker, self.path.now_ns)
-        if self.path.protocol.is_error(reply, len(reply)):
+        if self.path.protocol.is_error(p, n):
             self.path.slab.add(self.path.cells.error_responses, 1)
         if self.late_left > 0 and self.path.now_ns - request.started_ns >= self.late_ns:
-            self.tell_late(asker.asked, request)
-        asker.asked = None
+            self.tell_late(asker.asked or asker.command, request)
         if asker.waking and request.state == REQUEST_WAITING and request.client != NULL:
             self.targets.forms.execution.woken(<object>request.client, asker.waking)
-        self.answers.complete(request, reply, len(reply))
+        self.answers.complete(request, p, n)
         request_release(request)
+        asker.drop_text()
+        asker.asked = asker.waking = None
+        asker.is_counted, asker.handed_ns = False, 0
+        if len(self.spare_askers) < SPARE_ASKERS_MOST:
+            self.spare_askers.append(asker)
+        return 0
 
     cdef int tell_late(self, bytes asked, Request* part) except -1:
         cdef Request* request = part if part.parent == NULL else part.parent
@@ -420,17 +445,21 @@ cdef class LogAsker(Gathered):
 
 
 cdef class ExchangeConn(TargetConn):
-    """A replica's connection to its datastore. Its owner gets all replies to one exchange together."""
+    """A replica's connection to its datastore. `on_replies` gets all replies to one exchange together."""
 
     def __init__(self, DataPath path, owner):
         self.poll = self.path = path
-        self.owner = owner
+        self.owner, self.on_replies = owner, owner.on_replies
         reply_scan_reset(&self.scan)
 
     def exchange(self, bytes payload, size_t replies):
         assert self.wanted == 0 and replies > 0, "one exchange at a time"
         self.wanted, self.replies = replies, []
+        self.payload, self.asked_ns = payload, monotonic_ns()
         self.send_handshake(payload)
+
+    def unanswered(self):
+        return (self.payload, monotonic_ns() - self.asked_ns) if self.wanted else (b"", 0)
 
     cdef int feed(self) except -1:
         cdef Slot slot
@@ -455,8 +484,8 @@ cdef class ExchangeConn(TargetConn):
                 if self.take(&slot):
                     return 0
                 self.let_go(&slot)
-                replies, self.replies, self.wanted = self.replies, None, 0
-                self.owner.on_replies(replies)
+                replies, self.replies, self.payload, self.wanted = self.replies, None, None, 0
+                self.on_replies(replies)
         if self.inbuf.cap > KEEP_BYTES:
             buf_shrink_idle(&self.inbuf, 0)
         return 0

@@ -2,7 +2,8 @@
 
 import pytest
 
-from dynomite_mp.protocol.log.messages import Append, opened, pieces_of
+from dynomite_mp.protocol.log.framing import opened, pieces_of
+from dynomite_mp.protocol.log.messages import Append
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log import local_copy
 from dynomite_mp.replication.log.ports import Limits

@@ -347,7 +347,7 @@ def test_a_node_that_restarts_beside_a_majority_does_not_lead_alone(world, backo
 def test_an_internal_error_in_a_transaction_is_reported_and_the_shard_goes_on(world, monkeypatch, caplog):
     _, other, _ = leader_first(world)
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(Batches, "_add_command", lambda *_: 1 / 0)
+        patch.setattr(Batches, "_run", lambda *_: 1 / 0)
         ask(other, "INCR", "n")
     assert "an internal error has ended a transaction" in caplog.text
     assert timed(other, "INCR", "n")[0] == 2

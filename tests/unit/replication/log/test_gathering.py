@@ -16,12 +16,12 @@ class Shard:
     def __init__(self, node):
         self._node = node
 
-    def take_overwrites(self, askers, commands, tokens):
+    def take_overwrites(self, askers, commands):
         taken = next((at for at, command in enumerate(commands) if not command.startswith(b"SET")), len(commands))
         self._node.blind += commands[:taken]
         return taken
 
-    def submit_all(self, askers, commands, tokens, is_write, level, protocol):
+    def submit_all(self, askers, commands, is_write, level, protocol):
         self._node.batches.append(commands)
         self._node.unanswered += askers
 

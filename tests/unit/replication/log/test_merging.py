@@ -6,8 +6,8 @@ depend only on the order in time.
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import pack
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.stream import Stream
 from tests.kit.operations import Error, Transaction
 from tests.sim.log.runs import ask, differences, partition, send, settle, started

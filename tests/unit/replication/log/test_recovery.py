@@ -2,8 +2,9 @@
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import RESERVED, pack
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import VALUES, Remains
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stream import Stream
 from dynomite_mp.replication.pager import PAGE_BYTES_MOST
@@ -331,7 +332,7 @@ def test_a_partition_that_outlasts_the_log_keeps_the_overwrites_and_deletions_of
 
 
 def test_a_merge_keeps_only_a_part_of_the_leaders_writes_in_memory(monkeypatch):
-    monkeypatch.setattr("dynomite_mp.replication.log.batches.WORKS_MOST", 10)
+    monkeypatch.setattr("dynomite_mp.replication.log.batch.WORKS_MOST", 10)
     world = started(limits=Limits(history_bytes=3000))
     majority, _, minority = leader_first(world)
     heal = partition(world, [minority.member])

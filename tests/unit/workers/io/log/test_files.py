@@ -10,11 +10,12 @@ from types import SimpleNamespace
 import pytest
 
 from dynomite_mp import page_cache
-from dynomite_mp.protocol.log.entries import OVERWRITE, Entry, pack
+from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
-from dynomite_mp.workers.io.log import files
-from dynomite_mp.workers.io.log.files import HEAD, RunningMark, SegmentFiles, ShardFiles
+from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles
+from dynomite_mp.workers.io.log.segments import HEAD, SPARE_BYTES, SegmentFiles
 
 RECORD_BYTES = 100 - HEAD.size
 IN_SEGMENT = 4
@@ -27,7 +28,7 @@ def record(number):
 @pytest.fixture
 def reopen(tmp_path, monkeypatch):
     """Return a function that opens the records anew, as a restart does. They start with ten, in three segments."""
-    monkeypatch.setattr(files, "SEGMENT_BYTES", 100 * IN_SEGMENT)
+    monkeypatch.setattr("dynomite_mp.workers.io.log.segments.SEGMENT_BYTES", 100 * IN_SEGMENT)
     opened = [SegmentFiles(tmp_path, "entries")]
     for number in range(1, 11):
         opened[0].append([record(number)])
@@ -251,7 +252,7 @@ def test_the_records_leave_as_much_of_the_disk_free_as_they_take(reopen, monkeyp
     for number in range(11, 41):
         records.append([record(number)])
     assert records.first_within(1 << 40) == 1
-    monkeypatch.setattr(files.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=0))
     assert 20 <= records.first_within(1 << 40) <= 25
 
 
@@ -329,7 +330,7 @@ def test_the_entry_that_meets_a_full_disk_is_logged_and_the_next_one_finds_no_ro
     shard, spare, pwrite = ShardFiles(tmp_path), tmp_path / "spare", os.pwrite
     entries, outbox = shard.records("entries"), shard.records("outbox")
     entries.append(())
-    assert spare.stat().st_size == files.SPARE_BYTES
+    assert spare.stat().st_size == SPARE_BYTES
     with monkeypatch.context() as full_disk:
         full_disk.setattr(os, "pwrite", lambda *arguments: (refuse if spare.exists() else pwrite)(*arguments))
         full_disk.setattr(os, "posix_fallocate", refuse)
@@ -339,6 +340,6 @@ def test_the_entry_that_meets_a_full_disk_is_logged_and_the_next_one_finds_no_ro
         with pytest.raises(OSError, match="No space"):
             entries.append(())
     entries.append(())
-    assert spare.stat().st_size == files.SPARE_BYTES
+    assert spare.stat().st_size == SPARE_BYTES
     assert_holds(entries, 1, 1)
     shard.close()

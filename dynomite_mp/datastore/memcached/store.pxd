@@ -1,0 +1,1 @@
+# store.py is compiled without C types.

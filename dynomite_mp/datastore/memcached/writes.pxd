@@ -1,0 +1,1 @@
+# writes.py is compiled without C types.

@@ -1,0 +1,163 @@
+"""Applies entries to a follower's Redis. Their commands go from the entry's bytes to the datastore as they are.
+
+A follower is an ordinary Redis, which expires and evicts keys on its own. So it checks what an entry expects:
+
+    the key did not exist at the leader      UNLINK before the entry
+    it existed, and can expire or be evicted EXISTS before the entry; if it is missing, the key is dirty
+    hash fields can expire                   HPEXPIRETIME behind the entry; see field_deadlines
+    a write has an expected reply            if the reply differs or is an error, the key is dirty
+"""
+
+import re
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
+from dynomite_mp.datastore.redis.existing_databases import Step
+from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
+from dynomite_mp.datastore.redis.key_conflicts import by_key
+from dynomite_mp.datastore.redis.steps import steps_of
+from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
+from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.datastore.work import Applied
+from dynomite_mp.protocol.log.entries import EXPECT, OVERWRITE, RELOAD, Entry, Write
+from dynomite_mp.protocol.log.slices import Strings, Writes, as_strings, as_writes
+from dynomite_mp.protocol.redis.replies import is_error
+from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
+
+REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
+
+
+class Applier:
+    def __init__(self, transactions: Transactions, rights: Rights) -> None:
+        self._transactions = transactions
+        self._rights = rights
+
+    def write(self, steps: Sequence[Step], record: bytes, may_flush: bool) -> Job[Strings]:
+        """Run the steps and store the record, even if the datastore is full."""
+        try:
+            return (yield from self._transactions.together(steps, record, 2))
+        except Full:
+            return as_strings((yield from self._transactions.forced(steps, record, may_flush)))
+
+    def apply(
+        self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
+    ) -> Job[Applied]:
+        """See Datastore.apply. The writes are looked at one by one only if one of them cannot be applied as it is."""
+        applied, checks_all = Applied(), is_partial or self._transactions.evicts
+        if is_partial:
+            entries = [_single_key_writes(entry, applied) for entry in entries]
+        writes = Writes()
+        seqs: list[int] = []
+        for entry in entries:
+            add_entry(writes, entry, checks_all)
+            seqs += [entry.seq] * (len(writes) - len(seqs))
+        rejected: dict[bytes, int] = {}
+        while True:
+            if dirty or rejected or writes.has_keyless or writes.has_commandless:
+                applied.dirty, applied.replaced = dict(rejected), set()
+                chosen, seqs = self._writes_of(entries, dirty, rejected, applied, checks_all)
+                writes = as_writes(chosen)
+            if len(writes) > PAUSE_EVERY:
+                yield from self._transactions.pause()
+                yield from self._transactions.announce(len(writes))
+            try:
+                replies = yield from self.write(steps_of(writes), record, writes.has_keyless)
+                break
+            except Rejected as rejection:
+                _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)
+        if not are_expected(writes, replies):
+            _note_failures(applied, writes, seqs, replies)
+        return applied
+
+    def _writes_of(
+        self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: Collection[bytes], applied: Applied,
+        checks_all: bool,
+    ) -> tuple[list[Write], list[int]]:  # fmt: skip
+        """What the datastore is sent, and the sequence number of each. Writes that are left out make keys dirty."""
+        writes: list[Write] = []
+        seqs: list[int] = []
+        found, replaced = applied.dirty, applied.replaced
+        for entry in entries:
+            own = Writes()
+            add_entry(own, entry, checks_all)
+            is_plain = not (dirty or found or own.has_keyless or own.has_commandless)
+            writes += own if is_plain else ()
+            for write in () if is_plain else own:
+                keys = write[2]
+                is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
+                if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
+                    replaced.update(key for key in keys if key in dirty)
+                    for key in keys:
+                        found.pop(key, None)
+                    writes.append(write)
+                elif write[0] == RELOAD or is_dirty:
+                    for key in keys:
+                        found.setdefault(key, entry.seq)
+                elif swapped := swapped_by(write):
+                    for key in in_others([*found, *(key for key in dirty if key not in replaced)], swapped):
+                        found.setdefault(key, entry.seq)
+                    applied.has_moved_keys = True
+                    writes.append(write)
+                elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
+                    rules, script = opened(write[3])
+                    writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
+                elif write[3]:
+                    writes.append(write)
+            seqs += [entry.seq] * (len(writes) - len(seqs))
+        return writes, seqs
+
+
+def _note_rejection(
+    applied: Applied, rejected: dict[bytes, int], writes: list[Write], seqs: list[int], replies: dict[int, bytes]
+) -> None:
+    for at, reply in replies.items():
+        applied.refusal = trouble(reply).detail
+        if not writes[at][2]:
+            raise trouble(reply) from None
+        for key in writes[at][2]:
+            rejected.setdefault(key, seqs[at])
+
+
+def _note_failures(applied: Applied, writes: Writes, seqs: list[int], replies: Strings) -> None:
+    failed = Applied()
+    for write, seq, reply in zip(writes, seqs, replies, strict=True):
+        _note_reply(failed, write, seq, reply)
+    for key, seq in failed.dirty.items():
+        applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
+    applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
+
+
+def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
+    """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
+    writes = [part for operation in entry.operations for write in operation[4] for part in by_key(write)]
+    applied.has_moved_keys |= any(not write[2] and write[3] not in (b"", FLUSH) for write in writes)
+    return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
+
+
+def _replaces(write: Write) -> bool:
+    """Whether the write's keys end the same whatever they held before."""
+    return write[0] == OVERWRITE and REPLACING.match(write[3]) is not None
+
+
+def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
+    """A write that failed makes its keys dirty, and so does one that has read or moved a dirty key."""
+    kind, _, keys, _, expected, _ = write
+    if is_error(reply):
+        applied.refusal = trouble(reply).detail
+    elif swapped := swapped_by(write):
+        keys = tuple(in_others(applied.dirty, swapped))
+        applied.partial = [name for key in applied.partial for name in in_others([key], swapped) or [key]]
+    elif applied.dirty and _replaces(write):
+        for key in keys:
+            if applied.dirty.pop(key, None) is not None:
+                applied.partial = [one for one in applied.partial if one != key]
+        return
+    elif not (expected and reply != expected) and not any(key in applied.dirty for key in keys):
+        return
+    elif kind == EXPECT and reply == b":0\r\n":
+        applied.partial += keys
+    for key in keys:
+        applied.dirty.setdefault(key, seq)

@@ -1,0 +1,1 @@
+# command_lines.py is compiled without C types.

@@ -1,0 +1,1 @@
+# effects.py is compiled without C types.

@@ -1,0 +1,1 @@
+# items.py is compiled without C types.

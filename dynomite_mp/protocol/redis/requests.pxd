@@ -1,0 +1,1 @@
+# requests.py is compiled without C types.

@@ -1,0 +1,20 @@
+# The types with which entry_log.py is compiled.
+cimport cython
+from libc.stdint cimport int64_t
+
+from dynomite_mp.protocol.log.slices cimport Writes
+
+cpdef bint may_write_any_key(entry) except -1
+
+
+@cython.final
+cdef class EntryLog:
+    cdef public object _disk, _records, changes, was_damaged, _table_bytes
+    cdef public list terms
+    cdef public int64_t last
+    cdef int64_t _first_with_room
+
+    cpdef term_at(self, seq)
+    cpdef check_room(self)
+    cpdef append(self, entries, packed)
+    cpdef compact(self)

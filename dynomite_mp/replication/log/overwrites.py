@@ -1,0 +1,70 @@
+"""A leader's recent overwrites of each key, so that a blind overwrite that arrives late loses to a newer one."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.entry_log import EntryLog
+
+Overwrite = tuple[int, int, int, bool]
+"""Timestamp, origin, sequence number, and whether it was blind."""
+BLIND_REPLY: Final = b""
+"""The stored reply of a blind overwrite."""
+
+
+class Acknowledgement:
+    """When a coordinator answered a blind overwrite: behind entry `since`, and between two of the leader's times."""
+
+    def __init__(self, origin: int, since: int, earliest_us: int, latest_us: int) -> None:
+        self.origin, self.since, self.earliest_us, self.latest_us = origin, since, earliest_us, latest_us
+
+    def precedes(self, timestamp: int, is_blind: bool) -> bool:
+        """Return whether another origin's write with that timestamp counts as later.
+
+        A write that had ended has gone to the followers and back, which takes longer than the clocks are uncertain. So
+        an uncertain write counts as later. Two blind overwrites have no such margin, and keep the order of arrival.
+        """
+        return timestamp > (self.latest_us if is_blind else self.earliest_us)
+
+    def loses_to(self, last: Overwrite | None) -> bool:
+        if last is None:
+            return False
+        timestamp, origin, seq, is_blind = last
+        return origin != self.origin and seq > self.since and self.precedes(timestamp, is_blind)
+
+
+class Period:
+    """The overwrites behind an entry and a time. Each key has the place of its last one as its number."""
+
+    def __init__(self, since: int, since_us: int) -> None:
+        self.since, self.since_us, self.keys = since, since_us, Keys()
+        self.overwrites: list[Overwrite] = []
+
+
+class Overwrites:
+    def __init__(self, log: EntryLog, now_us: int) -> None:
+        self._log = log
+        self._older, self._newer = Period(log.last, now_us), Period(log.last, now_us)
+        self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
+
+    def covers(self, acknowledged: Acknowledgement) -> bool:
+        return acknowledged.since >= self._older.since or acknowledged.earliest_us > self._older.since_us
+
+    def note(self, keys: Sequence[bytes], timestamp: int, origin: int, is_blind: bool) -> None:
+        """Take overwrites that are about to become part of the next entry."""
+        if keys:
+            self._newer.keys.update(keys, len(self._newer.overwrites))
+            self._newer.overwrites.append((timestamp, origin, self._log.last + 1, is_blind))
+            self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
+
+    def newer_among(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
+        """Return the keys that have a newer overwrite, which the origin cannot have known."""
+        origin, earliest_us = acknowledged.origin, acknowledged.earliest_us
+        if not [other for other, latest in self._latest.items() if latest > earliest_us and other != origin]:
+            return set()
+        lasts = {key: self._older.overwrites[place] for key, place in self._older.keys.among(keys)}
+        lasts |= {key: self._newer.overwrites[place] for key, place in self._newer.keys.among(keys)}
+        return {key for key, last in lasts.items() if acknowledged.loses_to(last)}
+
+    def forget_old(self, now_us: int) -> None:
+        self._older, self._newer = self._newer, Period(self._log.last, now_us)

@@ -1,0 +1,1 @@
+# peers.py is compiled without C types.
