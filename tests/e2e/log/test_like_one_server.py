@@ -7,10 +7,10 @@ import pytest
 
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total
 from tests.kit.cluster import many
-from tests.kit.load.bare_store import find_store_binary
-from tests.kit.nodes import wait_for
+from tests.kit.load.bare_store import BareStore, find_store_binary
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.rdb_values import servers
-from tests.kit.scenarios import differential
+from tests.kit.scenarios import differential, pipelines
 
 AT_EACH_ROLE = pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
 
@@ -41,12 +41,6 @@ def block(client, node, *words):
 
 def info_of(node, field):
     return int(stored(node, "INFO").partition(b"\n%b:" % field)[2].split()[0])
-
-
-def entries(cluster):
-    """Return how many transactions the leader's datastore has executed."""
-    calls = stored(cluster.leader_of(b"k"), "INFO", "commandstats").partition(b"cmdstat_exec:calls=")[2]
-    return int(calls.partition(b",")[0])
 
 
 @AT_EACH_ROLE
@@ -120,26 +114,37 @@ def test_a_producer_at_the_leader_sees_its_job_taken(cluster, push):
 
 
 @AT_EACH_ROLE
-@pytest.mark.parametrize(
-    "commands",
-    [
-        [("INCR", "n"), ("GET", "n")],
-        [("SET", "n", 1), ("MGET", "n", "m")],
-        [("INCR", "n"), ("PUBLISH", "channel", "x")],
-        [("INCR", "n"), ("DEL", "a", "b")],
-        [("INCR", "n"), ("EVAL", "return redis.call('INCR', KEYS[2])", 2, "a", "b")],
-        [("MULTI",), ("INCR", "n"), ("INCR", "m"), ("EXEC",), ("GET", "n")],
-    ],
-    ids=["read", "overwrite", "publish", "two keys", "script", "transaction"],
-)
-def test_a_mixed_pipeline_takes_few_entries(cluster, place, commands):
-    with leader_first(cluster)[place].connect(30) as client:
-        before = entries(cluster)
-        replies = many(client, commands * 100)
-        assert entries(cluster) - before < 25
-    assert not any(map(is_error, replies))
-    if commands[-1] == ("GET", "n"):
-        assert replies[len(commands) - 1 :: len(commands)] == [b"%d" % count for count in range(1, 101)]
+@pytest.mark.parametrize("database", range(2))
+def test_a_mixed_pipeline_takes_few_entries(cluster, place, database):
+    nodes, counts = leader_first(cluster), {}
+    with BareStore() as store, Resp(store.host, store.port) as bare, nodes[place].connect(30) as client:
+        for name, mix in pipelines.MIXES.items():
+            for one in (bare, client):
+                assert many(one, [("SELECT", database), ("DEL", "a", "b")])[0] == b"OK"
+            before, pipeline = pipelines.entries(nodes[0]), pipelines.packed(mix)
+            assert pipelines.replies_to(client, pipeline) == pipelines.replies_to(bare, pipeline), name
+            counts[name] = pipelines.entries(nodes[0]) - before
+    assert {name: count for name, count in counts.items() if count >= 50} == {}
+
+
+def test_messages_in_and_between_pipelined_transactions_keep_their_order(cluster):
+    leader, follower, _ = leader_first(cluster)
+    with leader.connect(30) as subscriber, follower.connect(30) as client:
+        subscriber.call("SUBSCRIBE", "c")
+        commands = []
+        for at in range(0, 90, 3):
+            commands += [("MULTI",), ("PUBLISH", "c", at), ("INCR", "n"), ("PUBLISH", "c", at + 1), ("EXEC",)]
+            commands.append(("PUBLISH", "c", at + 2))
+        assert many(client, commands)[4::6] == [[1, count, 1] for count in range(1, 31)]
+        assert [int(subscriber.reply()[2]) for _ in range(90)] == list(range(90))
+
+
+def test_a_transaction_publishes_although_its_client_has_gone(cluster):
+    with cluster.nodes[0].connect(30) as subscriber:
+        subscriber.call("SUBSCRIBE", "c")
+        with cluster.nodes[1].connect(30) as client:
+            client.send_raw(b"MULTI\r\nINCR n\r\nPUBLISH c x\r\nEXEC\r\n")
+        assert subscriber.reply() == [b"message", b"c", b"x"]
 
 
 def test_a_pipelined_message_comes_after_the_write_before_it(cluster):

@@ -45,6 +45,10 @@ class Instead(NamedTuple):
     request: bytes
     when_taken: Callable[[], None] | None = None
     """Called once the request is accepted and will not be dispatched again."""
+    is_script: bool = False
+    """The request may use keys that it does not name, so it keeps its order with the client's requests on any key."""
+    then: Callable[[bytes], Coroutine[Any, Any, bytes]] | None = None
+    """Turns the request's reply into the client's, as a task with `may_overlap`. An immediate refusal bypasses it."""
 
 
 class Later(NamedTuple):
@@ -284,7 +288,8 @@ class CommandContext:
             return await verdict.task
         if verdict.when_taken is not None:
             verdict.when_taken()
-        return await self.send(session, verdict.request, session.database)
+        reply = await self.send(session, verdict.request, session.database)
+        return reply if verdict.then is None else await verdict.then(reply)
 
     def push(self, session: Session, message: bytes) -> None:
         """Queue a message behind the client's pending replies. Close a client that leaves too much unread."""

@@ -97,7 +97,7 @@ class Dispatcher:
         running = RunningScripts(context, self._functions)
         self._busy = BusyStore(context, path, store, running, self._follow)
         self._monitor_pause = MonitorPause(context, scripts, store, self._follow)
-        self._transactions = Transactions(context, sessions, scripts, self._reply_to)
+        self._transactions = Transactions(context, sessions, scripts, self._channels, self._reply_to)
         self._handlers: Handlers = {
             **self._auth.handlers,
             **self._monitor_pause.handlers,

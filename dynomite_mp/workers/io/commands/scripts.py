@@ -14,6 +14,7 @@ from typing import Final
 from dynomite_mp.enums import ClusterMode, Consistency
 from dynomite_mp.protocol.redis import script_rights, transactions
 from dynomite_mp.protocol.redis.commands import COMMAND_IDS
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import (
@@ -77,6 +78,17 @@ class Scripts:
         command = WITH_TEXT.get(words[0].lower())
         text = await self._text_of(words[1].lower()) if command else None
         return words if command is None or text is None else [command, text, *words[2:]]
+
+    def with_known_text(self, words: list[bytes]) -> list[bytes] | None:
+        """Do the same for a script or function without waiting. Return None if another node would have to be asked."""
+        name = words[0].lower()
+        if name.startswith(b"fcall"):
+            return self._functions.as_script(words) if self._functions.is_known else None
+        if name not in WITH_TEXT:
+            self.keep(words[1])
+            return words
+        text = self._texts.get(words[1].lower())
+        return None if text is None else [WITH_TEXT[name], text, *words[2:]]
 
     async def says_no_writes(self, words: list[bytes]) -> bool:
         """Return whether a request is a script or a function with the flag no-writes."""
@@ -199,11 +211,10 @@ class Scripts:
 
     async def _find_and_run(self, session: Session, words: list[bytes]) -> bytes:
         words = self._replacing(session, words, await self.with_text(words), session.database)
-        later = self._run(session, words)
-        return await (later.task if later else self._context.ask(session, *words))
+        return await self._context.reply_by(session, self._run(session, words) or Instead(request(*words)))
 
-    def _run(self, session: Session, words: list[bytes]) -> Later | None:
-        """Return a task that runs the script as a transaction, or None if it can be sent as it is.
+    def _run(self, session: Session, words: list[bytes]) -> Later | Instead | None:
+        """Return a verdict that runs the script as a transaction, or None if it can be sent as it is.
 
         A transaction is needed if the script carries its user's permissions, or if its keys cannot route it. That is so
         if it has no keys, or if they may belong to several io workers of a single node.
@@ -213,6 +224,8 @@ class Scripts:
             return Later(self._run_limited(session, words))
         if words[2] == b"0":
             is_transaction = bool(session.database) or not (context.is_alone or context.conversations.has_older_nodes)
+            if is_transaction and context.conversations.is_logged and words[0].lower() == b"eval":
+                return Instead(transactions.unit([anchor(0)], transactions.SINGLE, [request(*words)]), is_script=True)
         else:
             is_transaction = context.is_alone and context.config.io_workers > 1 and words[2] != b"1"
         return Later(context.at_leader(session, request(*words))) if is_transaction else None

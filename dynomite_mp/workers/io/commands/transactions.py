@@ -10,8 +10,9 @@ own rack may still be missing a write from before the WATCH.
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from dynomite_mp import enums
@@ -26,6 +27,7 @@ from dynomite_mp.protocol.redis.refusals import distinct
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import packed
+from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions
@@ -71,11 +73,13 @@ class Transactions:
         context: CommandContext,
         sessions: Sessions,
         scripts: Scripts,
+        channels: Channels,
         reply_to: Callable[[Session, Command, list[bytes]], Awaitable[bytes]],
     ) -> None:
         self._context = context
         self._sessions = sessions
         self._scripts = scripts
+        self._channels = channels
         self._reply_to = reply_to
         self._watched: dict[Session, dict[Owner, Part]] = {}
         self.note_many: Callable[[int], None] = lambda _: None
@@ -185,9 +189,47 @@ class Transactions:
         if context.config.distinct_errors:  # the reply must be inspected
             return None
         keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
-        if len(keys) != 1 and len({conversations.group_of(named(session.database, key)) for key in keys}) != 1:
+        if not keys and conversations.is_logged:
+            return self._with_scripts_or_messages(session, queued)
+        if not self._have_one_owner(session, keys):
             return None
         return Instead(transactions.unit(keys, transactions.PLAIN, requests), session.end_transaction)
+
+    def _have_one_owner(self, session: Session, keys: Collection[bytes]) -> bool:
+        group_of = self._context.conversations.group_of
+        return len(keys) == 1 or len({group_of(named(session.database, key)) for key in keys}) == 1
+
+    def _with_scripts_or_messages(self, session: Session, queued: Queued) -> Instead | None:
+        """Do the same for a transaction with known scripts or PUBLISH, so that it does not hold up its pipeline."""
+        keys: dict[bytes, None] = {}
+        requests, messages, has_script = [], {}, False
+        for place, (row, words) in enumerate(queued.commands):
+            if row.name in transactions.MESSAGES:
+                messages[place] = words
+            elif row.resp3_shape == "script" and (whole := self._scripts.with_known_text(words)):
+                if is_error(asked := self._scripts.for_transaction(session, words, whole, session.database)):
+                    return None
+                keys |= dict.fromkeys(frame_keys(request(*whole)).keys or [anchor(0)])
+                requests.append(asked)
+                has_script = True
+            elif plain := packed([(row, words)], 0):
+                keys |= dict.fromkeys(plain[0])
+                requests += plain[1]
+            else:
+                return None
+        if not self._have_one_owner(session, keys):
+            return None
+        unit = transactions.unit(list(keys), transactions.TOGETHER if has_script else transactions.PLAIN, requests)
+        return Instead(unit, session.end_transaction, has_script, partial(self._finish, session, messages))
+
+    async def _finish(self, session: Session, messages: dict[int, list[bytes]], reply: bytes) -> bytes:
+        """Publish the messages of a transaction that has succeeded, and put their counts into its reply."""
+        if is_error(reply) or not messages:
+            return transactions.aborted(reply)
+        counts = {place: self._channels.publish(words, session) for place, words in messages.items()}
+        stored = elements_of(reply)
+        others, places = iter(stored), range(len(stored) + len(counts))
+        return array_of([b":%d\r\n" % sum(await counts[at]) if at in counts else next(others) for at in places])
 
     async def _execute(self, session: Session, queued: Queued) -> bytes:
         if session.queued is not queued:  # the client has gone, and its watches with it

@@ -40,6 +40,9 @@ cdef class Conversations:
     cdef object plain_script(self, ClientConn client, const char* p, const RequestScan* scan, const CommandRow* row)
     cdef int route(self, ClientConn client, const char* p, RequestScan* scan, const CommandRow* row) except -1
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1
+    cdef int send_instead(self, ClientConn client, verdict) except -1
+    cdef int divert_reply(self, ClientConn client, then) except -1
+    cdef OwedReply owe(self, ClientConn client, size_t size)
     cdef int start_deferred(self) except -1
     cdef int start_promptly(self, task, give) except -1
     cdef int answer(self, ClientConn client, bytes reply) except -1
@@ -67,6 +70,7 @@ cdef class OwedReply:
     cdef Conversations conversations
     cdef ClientConn client
     cdef Request* request
+    cdef object awaited             # the future of a reply that the task needs, or None
     cdef object task                # while it is deferred
     cdef uint64_t position          # in the client's queue
     cdef uint64_t checked           # the requests before this position hold it up no longer

@@ -121,29 +121,17 @@ cdef class Conversations:
 
     cdef int take_verdict(self, ClientConn client, verdict, size_t size) except -1:
         cdef OwedReply owed
-        cdef int taken
         if isinstance(verdict, bytes):
             return self.answer(client, verdict)
         if hasattr(verdict, "request"):
-            taken = self.send_bytes(client, verdict.request, client.database)
-            if taken != HOLD and verdict.when_taken is not None:
-                verdict.when_taken()
-                self.follow(client)
-            return taken
+            return self.send_instead(client, verdict)
         cdef bint is_deferred = queue_len(&client.queue) and client.overlap_tail != client.queue.tail
         if queue_len(&client.queue) and not (
                 verdict.may_overlap and queue_len(&client.queue) < OVERLAP_MOST
                 and client.in_flight_bytes < self.path.client_soft_bytes):
             verdict.task.close()
             return self.answers.hold(client, 0, False)
-        owed = OwedReply.__new__(OwedReply)
-        owed.conversations, owed.client, owed.request = self, client, request_new()
-        if owed.request == NULL or queue_push(&client.queue, owed.request) < 0:
-            raise MemoryError
-        owed.request.client = <void*>client
-        owed.request.refs = 2
-        owed.request.size = min(size, <size_t>UINT32_MAX)
-        owed.request.command, owed.request.started_ns = client.last_command, self.path.now_ns
+        owed = self.owe(client, size)
         client.in_flight_bytes += owed.request.size
         if verdict.may_overlap:
             owed.request.conflict = CONFLICT_LEAD   # it is no read, for which a later write would have to wait
@@ -161,6 +149,59 @@ cdef class Conversations:
             self.dispatcher.start(verdict.task, owed.give)
         return TAKEN
 
+    cdef OwedReply owe(self, ClientConn client, size_t size):
+        cdef OwedReply owed = OwedReply.__new__(OwedReply)
+        owed.conversations, owed.client, owed.request = self, client, request_new()
+        if owed.request == NULL or queue_push(&client.queue, owed.request) < 0:
+            raise MemoryError
+        owed.request.client = <void*>client
+        owed.request.refs = 2
+        owed.request.size = min(size, <size_t>UINT32_MAX)
+        owed.request.command, owed.request.started_ns = client.last_command, self.path.now_ns
+        return owed
+
+    cdef int send_instead(self, ClientConn client, verdict) except -1:
+        cdef uint64_t position = client.queue.tail
+        cdef int taken
+        client.is_script = verdict.is_script
+        taken = self.send_bytes(client, verdict.request, client.database)
+        client.is_script = False
+        if taken == HOLD:
+            return HOLD
+        if verdict.then is not None and client.queue.head <= position < client.queue.tail:
+            self.divert_reply(client, verdict.then)
+        if verdict.when_taken is not None:
+            verdict.when_taken()
+            self.follow(client)
+        return taken
+
+    cdef int divert_reply(self, ClientConn client, then) except -1:
+        """Give the reply to the client's last request to a task, which takes its place in the queue.
+
+        An Asker takes over the request, so that the task runs even if the client has gone.
+        """
+        cdef Request* request = client.queue.items[(client.queue.tail - 1) & client.queue.mask]
+        cdef Asker asker
+        cdef OwedReply owed
+        if request.state != REQUEST_WAITING:        # this node has refused it
+            return 0
+        asker = Asker.__new__(Asker)
+        asker.path = asker.poll = self.path
+        asker.conversations, asker.asking = self, client.session
+        asker.future = self.dispatcher.context.loop.create_future()
+        asker.is_inner = asker.frames_replies = True
+        asker.in_flight_bytes, asker.in_flight_weight = request.size, request.weight
+        if queue_push(&asker.queue, request) < 0:
+            raise MemoryError
+        self.askers.add(asker)
+        request.client = <void*>asker
+        client.queue.tail -= 1
+        owed = self.owe(client, request.size)
+        owed.request.weight, owed.request.token, owed.request.conflict = request.weight, request.token, request.conflict
+        owed.task, owed.awaited, owed.position = then, asker.future, client.queue.tail - 1
+        self.deferred.setdefault(client, []).append(owed)
+        return 0
+
     cdef int start_deferred(self) except -1:
         """Start the tasks whose clients have the replies to all earlier requests, apart from those of such tasks."""
         cdef ClientConn client
@@ -173,11 +214,11 @@ cdef class Conversations:
             for owed in waiting:
                 while at < owed.position and client.queue.items[at & client.queue.mask].state != REQUEST_WAITING:
                     at += 1
-                if at < owed.position:
+                if at < owed.position or not (owed.awaited is None or owed.awaited.done()):
                     owed.checked = at
                     break
                 task, owed.task = owed.task, None
-                self.dispatcher.start(task, owed.give)
+                self.dispatcher.start(task if owed.awaited is None else task(owed.awaited.result()), owed.give)
                 at, started = max(at, owed.position + 1), started + 1
             del waiting[:started]
             if not waiting:

@@ -142,6 +142,7 @@ cdef class LogPath:
         Requests in one stream keep their order. So a read joins the writes before it, and gets their class, if it would
         have to wait for their replies in any case.
         """
+        place.has_several |= source.is_script
         cdef bint is_lead = place.conflict == CONFLICT_LEAD
         cdef bint may_go = source.may_follow(place.token, place.has_several, is_lead)
         cdef int64_t stream = self.stream_of(source, place, is_split)

@@ -32,6 +32,7 @@ cdef class SourceConn(Conn):
     cdef bint frames_replies        # a peer: each reply needs a header with its request's id
     cdef uint64_t lead_tail         # position in the queue behind the last request of class lead
     cdef uint64_t lead_run          # the position where that unbroken run of such requests starts
+    cdef bint is_script             # the request at hand may use keys that it does not name
     cdef bint has_wide_lead         # an unanswered one of them has keys of several tokens
     # With the replication log: see log_path.order. Each tail is the queue position behind the last such request.
     cdef int64_t stream             # the shard of all unanswered requests of class lead; -1: they have several
