@@ -33,6 +33,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.replication.log.coordinator import Coordinator
 from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
+from dynomite_mp.replication.log.pace import DUE, Pace
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
 from dynomite_mp.replication.log.recalls import Recall, Recalled
@@ -59,11 +60,10 @@ class LogNode:
         self.shards = shards
         self.remote = remote
         remote_shards = [shard for own in remote.values() for shard in own]
-        self.peers = Peers(
-            me, sorted({member for shard in (*shards, *remote_shards) for member in shard.members}), limits
-        )
+        self.peers = Peers(me, (*shards, *remote_shards), limits)
         self._env = env = Environment(me, self.peers, host, limits, remote)
         self._peers, self._queues = self.peers.all, env.bulk.queues
+        self._pace = Pace(self.peers, env.heartbeat_ms)
         self._boot = host.nonce()
         self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
         for replica in self.replicas.values():
@@ -132,6 +132,8 @@ class LogNode:
         self._env.read_clock()
         if self.peers.note_frame(sender, self._env.now_ms, is_direct=is_direct):
             self._host.reconnect(sender)  # it hears this node only on this node's connection, and soon leads alone
+        if not messages:
+            self.peers.probers.add(sender)
         for shard, message in messages:
             if type(message) is Heartbeat:
                 if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
@@ -173,7 +175,7 @@ class LogNode:
     def tick(self) -> None:
         env = self._env
         env.read_clock()
-        if env.now_ms >= self._beat_ms + env.heartbeat_ms * 0.9:
+        if env.now_ms >= self._beat_ms + env.heartbeat_ms * DUE:
             env.has_update = True
         elif None in [replica.role for replica in self.replicas.values()]:
             self._has_changed = True
@@ -273,7 +275,10 @@ class LogNode:
         if not self._is_frozen:
             self._env.stepped_back_from_ms = 0
         for coordinator in self._all:
-            coordinator.choose_leader()
+            is_unchanged = coordinator.shard.name not in self.peers.updated and coordinator.leader and not self.remote
+            if not (is_unchanged and coordinator.is_idle) or coordinator.shard.name in self.replicas:
+                coordinator.choose_leader()
+        self.peers.updated.clear()
 
     def flush(self) -> None:
         env = self._env
@@ -293,6 +298,8 @@ class LogNode:
                 break
         if has_update:
             self._beat()
+        elif self.peers.probers:
+            self._send_heartbeats(sorted(self.peers.probers), self._own_statuses())
         if env.outgoing or self._queues:
             self._send_all()
         for coordinator in self.coordinators:
@@ -304,15 +311,30 @@ class LogNode:
                 return True
         return False
 
+    def _own_statuses(self) -> dict[str, Any]:
+        return {name: replica.status() for name, replica in self.replicas.items()}
+
     def _beat(self) -> None:
+        env, statuses = self._env, self._own_statuses()
+        self._beat_ms = env.now_ms
+        for one in self.coordinators:
+            if not one.is_idle:
+                self.peers.note_awaited([one.leader] if one.leader else one.shard.members)
+        targets, probed = self._pace.plan(env.now_ms, statuses, env.clock_jumps)
+        self._send_heartbeats(targets, statuses)
+        for member in probed:
+            self._host.send(member, frame_of(self._me, []))
+
+    def _send_heartbeats(self, targets: Sequence[str], statuses: dict[str, Any]) -> None:
         """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
         env, peers, host = self._env, self.peers, self._host
-        self._beat_ms = env.now_ms
-        statuses: dict[str, Sequence[Any]] = {name: replica.status() for name, replica in self.replicas.items()}
+        peers.probers.clear()
         times = self._boot, host.monotonic_us(), host.wall_us()
         outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox.since) is not None}
         env.outboxes = outboxes
-        for member, peer in peers.all.items():
+        for member in targets:
+            peer = peers.all[member]
+            peer.told_ms, peer.told = env.now_ms, statuses
             heartbeat = Heartbeat(*times, peer.echo_us, peers.hears, peers.hears_directly, statuses, VERSION, outboxes)
             if peers.routes.get(member) != member:
                 frame = frame_of(self._me, [("", heartbeat)])

@@ -45,6 +45,8 @@ class OutboxHistory:
     def update(self, commit: int) -> None:
         peers = self._env.peers
         for member in filter(peers.routes.__contains__, self._since):
-            self._since[member] = peers.all[member].outboxes.get(self._shard, commit)
+            peer = peers.all[member]
+            known = peer.knows.get(self._shard) if peer.is_slow else None  # its next overwrite names that commit
+            self._since[member] = peer.outboxes.get(self._shard, known.commit[1] if known else commit)
         oldest = self._env.outboxes.get(self._shard, commit), *self._since.values()
         self.keep_from = 1 + min(oldest)

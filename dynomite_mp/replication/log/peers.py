@@ -12,14 +12,15 @@ A delay only widens these bounds, so it never makes a right clock look wrong.
 
 import math
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import VERSION, Heartbeat, Status, known
 from dynomite_mp.replication.log.ports import Limits
-from dynomite_mp.replication.log.shards import datacenter_of
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
+from dynomite_mp.replication.serving import BRIEF_LAG_MS
 
 CLOCK_SAMPLES: Final = 8
 FLAPS, FLAPS_WITHIN_MS, DAMPED_SILENCES = 3, 2000, 2
@@ -31,6 +32,19 @@ class Peer:
     is_remote: bool
     """It is in another datacenter."""
     silence_ms: float
+    shards: Sequence[str]
+    replicas: frozenset[str]
+    """The other nodes of those shards."""
+    is_slow: bool = False
+    """It sends and gets slow heartbeats; see pace.py."""
+    probed_ms: float = -math.inf
+    answer_ms: float = math.inf
+    """The deadline of its oldest unanswered probe."""
+    told_ms: float = -math.inf
+    told: Mapping[str, Status] = field(default_factory=dict)
+    """This node's statuses in its last heartbeat to that node."""
+    knows: Mapping[str, Status] = field(default_factory=dict)
+    """The same, when that node's last heartbeat arrived."""
     is_linked: bool = False
     has_ended: bool = False
     """Its machine refuses connections, so it is not running on the other side of a partition."""
@@ -45,6 +59,8 @@ class Peer:
     statuses: dict[str, Status] = field(default_factory=dict)
     newest: tuple[int, int] = (0, 0)
     """Boot and time of its last heartbeat."""
+    said: object = None
+    """That heartbeat without its times."""
     standing: object = None
     """The parts of that heartbeat on which roles and routes depend."""
     is_current: bool = False
@@ -63,25 +79,41 @@ class Peer:
 
 
 class Peers:
-    def __init__(self, me: str, members: Iterable[str], limits: Limits) -> None:
+    def __init__(self, me: str, shards: Sequence[Shard], limits: Limits) -> None:
         self._me = me
         self._limits = limits
-        are_remote = {member: datacenter_of(member) != datacenter_of(me) for member in members if member != me}
-        self.all = {
-            one: Peer(remote, limits.silence_ms * (REMOTE_SILENCES if remote else 1))
-            for one, remote in are_remote.items()
-        }
+        self.all: dict[str, Peer] = {}
+        for member in sorted({member for shard in shards for member in shard.members} - {me}):
+            own = [shard for shard in shards if member in shard.members]
+            is_remote = datacenter_of(member) != datacenter_of(me)
+            silence_ms = limits.silence_ms * (REMOTE_SILENCES if is_remote else 1)
+            replicas = frozenset(one for shard in own for one in shard.members) - {member}
+            self.all[member] = Peer(is_remote, silence_ms, [shard.name for shard in own], replicas)
         self.routes: dict[str, str] = {}
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
         self.hears: tuple[str, ...] = ()
         self.hears_directly: tuple[str, ...] = ()
         self.suspects: dict[str, float] = {}
         """The nodes whose direct route has ended, and for how long each was silent. The host removes them."""
+        self.awaited: set[str] = set()
+        """The nodes that something has waited for since the last heartbeat."""
+        self.probers: set[str] = set()
+        """The nodes whose probes are unanswered."""
+        self.relays: set[str] = set()
+        """The slow peers that carry frames for this node."""
+        self.doubted: set[str] = set()
+        """The slow peers that their own replicas no longer hear."""
+        self.updated: set[str] = set()
+        """The shards with a new status or route, until the coordinators have seen it."""
+        self.changes = 0
+        """Rises with each change of a route or a status, apart from the progress of replicas that have a leader."""
+        self._has_news = False
 
     def note_link(self, member: str, is_linked: bool, has_ended: bool, now_ms: float) -> None:
         peer = self.all[member]
         if peer.is_linked and not is_linked:
             peer.heard_ms = peer.heard_directly_ms = peer.busy_until_ms = -math.inf
+            peer.is_slow, self._has_news = False, True
             if not peer.is_remote:  # only nodes of one datacenter elect each other
                 peer.breaks_ms.append(now_ms)
         peer.is_linked, peer.has_ended = is_linked, has_ended
@@ -93,7 +125,11 @@ class Peers:
         if not is_direct:
             return False
         before_ms, peer.heard_directly_ms = peer.heard_directly_ms, now_ms
-        return now_ms > before_ms + peer.silence_ms
+        peer.answer_ms = math.inf
+        return now_ms > before_ms + peer.silence_ms and not peer.is_slow
+
+    def note_awaited(self, members: Sequence[str]) -> None:
+        self.awaited.update(one for one in members if one in self.all and self.all[one].is_slow)
 
     def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
         """Returns whether it has any news but the progress of replicas that have a leader."""
@@ -103,10 +139,9 @@ class Peers:
         if heartbeat.boot != peer.newest[0]:
             peer.breaks_ms.clear()
         peer.newest = heartbeat.boot, heartbeat.sent_us
-        peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
-        peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
-        peer.outboxes = heartbeat.outboxes
+        peer.outboxes, peer.knows = heartbeat.outboxes, peer.told
+        self.updated.update(peer.shards)
         peer.echo_us = wall_us - heartbeat.sent_us
         lowest_us = heartbeat.wall_us - monotonic_us
         if peer.highest_us and min(peer.highest_us) < lowest_us:  # its clock has jumped ahead
@@ -116,8 +151,15 @@ class Peers:
             if peer.lowest_us and max(peer.lowest_us) > heartbeat.offset_us:  # its clock has jumped back
                 peer.lowest_us.clear()
         peer.lowest_us.append(lowest_us)
-        before = peer.standing
-        peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, _standing(peer.statuses)
+        said = heartbeat.boot, heartbeat.hears, heartbeat.hears_directly, heartbeat.statuses
+        if said == peer.said:
+            return self.routes.get(member) != member
+        before, peer.said = peer.standing, said
+        peer.hears, peer.hears_directly = heartbeat.hears, heartbeat.hears_directly
+        peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
+        peer.is_slow = peer.is_slow and self._me in peer.hears_directly
+        peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, standing_of(peer.statuses)
+        self._has_news |= peer.standing != before
         return peer.standing != before or self.routes.get(member) != member
 
     def note_own_jump(self, by_us: int) -> None:
@@ -127,33 +169,47 @@ class Peers:
 
     def refresh(self, now_ms: float) -> bool:
         """Finds the routes anew. Returns whether there is news for the other nodes."""
+        hears, hears_directly = [], []
+        for member, peer in self.all.items():
+            since_ms = now_ms - peer.silence_ms
+            is_excused = (peer.is_slow and now_ms < peer.answer_ms) or peer.busy_until_ms > since_ms
+            if is_excused or peer.heard_ms > since_ms:
+                hears.append(member)
+            if peer.is_linked and (is_excused or peer.heard_directly_ms > since_ms) and not peer.is_flapping(now_ms):
+                hears_directly.append(member)
         before = self.hears, self.hears_directly
-        self.hears = tuple(
-            member
-            for member, peer in self.all.items()
-            if now_ms < max(peer.heard_ms, peer.busy_until_ms) + peer.silence_ms
-        )
-        self.hears_directly = tuple(
-            member
-            for member, peer in self.all.items()
-            if peer.is_linked and now_ms < max(peer.heard_directly_ms, peer.busy_until_ms) + peer.silence_ms
-            if not peer.is_flapping(now_ms)
-        )
+        self.hears, self.hears_directly = tuple(hears), tuple(hears_directly)
+        has_changed = before != (self.hears, self.hears_directly)
+        if has_changed or self._has_news:
+            self._has_news = False
+            self._find_routes()
+        return has_changed
+
+    def _find_routes(self) -> None:
         routes = {member: self.route_to(member) for member in self.hears if self._me in self.all[member].hears}
         for member, route in self.routes.items():
             if route == member != routes.get(member) and not (peer := self.all[member]).is_remote:
                 is_silent = member not in self.hears_directly and peer.heard_directly_ms > -math.inf
                 self.suspects[member] = peer.silence_ms if is_silent else 0
         self.routes = {member: route for member, route in routes.items() if route}
-        return before != (self.hears, self.hears_directly)
+        self.doubted, self.changes = set(), self.changes + 1
+        for member, peer in self.all.items():
+            self.updated.update(peer.shards)
+            is_watched = bool(peer.replicas) and self._me not in peer.replicas  # others would report its failure
+            peer.is_slow = is_watched and peer.is_current and routes.get(member) == member
+            heard = [member in self.all[one].hears for one in peer.replicas if one in self.routes]
+            if peer.is_slow and heard and not any(heard):
+                self.doubted.add(member)
+        self.relays = {route for member, route in self.routes.items() if route != member and self.all[route].is_slow}
 
     def route_to(self, member: str) -> str:
         """The node itself, another one that reaches it, or nothing."""
         if member in self.hears_directly and self._me in self.all[member].hears_directly:
             return member
         # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
-        is_remote = self.all[member].is_remote
-        for one in self.hears_directly:
+        # The node's own replicas come first, because they are the first to notice that it has failed.
+        is_remote, replicas = self.all[member].is_remote, self.all[member].replicas
+        for one in sorted(self.hears_directly, key=lambda one: is_remote or one not in replicas):
             peer = self.all[one]
             if peer.is_remote <= is_remote and self._me in peer.hears_directly and member in peer.hears_directly:
                 return one
@@ -207,11 +263,17 @@ class Peers:
         return skews
 
 
-def _standing(statuses: dict[str, Status]) -> dict[str, Status]:
+def standing_of(statuses: Mapping[str, Status]) -> dict[str, Status]:
     """The statuses without the fields that change with every entry. Elections need those, so a replica that has no
     leader keeps them."""
     return {
-        shard: status._replace(position=START, acknowledged=None, commit=START, lags=(), sync=min(status.sync, 1))
+        shard: status._replace(
+            position=START,
+            acknowledged=None,
+            commit=START,
+            lags=[(member, 0, BRIEF_LAG_MS) for member, _, lag_ms in status.lags if lag_ms >= BRIEF_LAG_MS],
+            sync=min(status.sync, 1),
+        )
         if status.leader
         else status
         for shard, status in statuses.items()

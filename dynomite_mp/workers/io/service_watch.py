@@ -39,7 +39,7 @@ from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 log = logging.getLogger("dynomite_mp.io")
 
 LOOK_S: Final = 0.08  # the worker's timer is a little slower
-RENEW_S: Final = 1.0  # for what the shards do not show, such as the addresses of peers
+RENEW_S: Final = 1.0  # for what is no news to the log, such as offsets and the addresses of peers
 ASK_AGAIN_S: Final = 0.5  # until a node has answered, its address is a guess, which is wrong behind NAT
 REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too
@@ -156,12 +156,12 @@ class ServiceWatch:
         self._members: dict[str, str] = {}  # by peer address, which is empty for this node
         self._masters: tuple[str, ...] = ()  # they stay during a failover
         self._looked_s = -math.inf
-        self._seen: Sequence[ShardView] = ()  # at that time
+        self._seen: object = None  # `_inputs` at that time
         self._blocked_s = math.inf  # since when there is an obstacle
         self._confirmed_s = -math.inf  # when the first io worker last sent, or this one last got, a sign of life
         self._has_started = self._is_stopping = self._is_synced = False
         broadcasts.handlers |= {"contact": lambda: asdict(own_contact(sources.config())), "outlook": self._receive}
-        broadcasts.handlers["cannot_serve"] = self._note_report
+        broadcasts.handlers |= {"cannot_serve": self._note_report, "awaited": self._note_awaited}
         broadcasts.handlers |= {"outlook_holds": self._note_confirmation, "outlook_wanted": self._share}
 
     def swap(self, topology: Topology) -> None:
@@ -181,6 +181,8 @@ class ServiceWatch:
     def poll(self) -> None:
         now_s, config = self._loop.time(), self._sources.config()
         silence_s = config.peer_silence_ms / 1000
+        if awaited := self._broadcasts.awaited():
+            self._broadcasts.ask(OWN_NODE, "awaited", awaited)
         if not self._is_first:
             self._check_first_worker(now_s, silence_s)
             return
@@ -190,15 +192,23 @@ class ServiceWatch:
             self._confirmed_s = now_s
             self._broadcasts.ask(OWN_NODE, "outlook_holds")
 
+    def _note_awaited(self, places: Sequence[str]) -> None:
+        """Broadcasts take the log's routes, so the log probes the nodes that they wait for."""
+        if (node := self._sources.log_node()) is not None:
+            node.peers.note_awaited([one.member for one in self.outlook.peers if one.place in places])
+
     def _is_unchanged(self, now_s: float) -> bool:
         """Return whether an idle node can keep its outlook. Building one is most of what such a node costs."""
         is_calm = not (self.outlook.obstacle or self.outlook.lacks_quorum or self._refusing_until_s)
         if not is_calm or now_s >= self._looked_s + RENEW_S or self._sources.log_node() is None:
             return False
-        if any(one.via != self._via(one.member) for one in self.outlook.peers):
-            return False
-        views = self._views(self._me, {})
-        return views == self._seen and self._judge(self._me, views, None) == ("", self.outlook.masters)
+        return self._inputs() == self._seen
+
+    def _inputs(self) -> object:
+        """Return a value that changes with everything that decides the obstacle, the masters and the routes."""
+        sources, node = self._sources, self._sources.log_node()
+        own = self.state, sources.is_member(), sources.is_undecided(), bool(self._refusing_until_s)
+        return node, node and node.peers.changes, own
 
     def _check_first_worker(self, now_s: float, silence_s: float) -> None:
         """The other nodes fail over when the first io worker is silent. A single node has nowhere to send clients."""
@@ -272,7 +282,7 @@ class ServiceWatch:
             return self.outlook
         self._looked_s = self._loop.time()
         me, members = self._me, {member_of(one.node): one for one in self._sources.members()}
-        views = self._seen = self._views(me, members)
+        views, self._seen = self._views(me, members), self._inputs()
         of_shards = serving.obstacle_of(views)
         obstacle, masters = self._judge(me, views, of_shards)
         own = [view for view in views if me in view.shard.members]

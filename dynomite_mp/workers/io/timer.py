@@ -5,6 +5,9 @@
                                                  every 100 ms, or idle_ms when nothing is: on_pressure()
 
 `on_idle` is called at each expiry while nothing is in flight. The callbacks own the deadlines and the budgets.
+
+The idle timer expires at multiples of its period on the wall clock. Replicas then send their heartbeats at the same
+moment, and each handles them together. Most of an idle node's CPU time goes into refilling caches after a sleep.
 """
 
 import time
@@ -35,12 +38,15 @@ class IoTimer:
 
     def start(self) -> None:
         """Start the timer, and with it the calls of `on_pressure`."""
-        self._set(TICK_MS if self._is_ticking else self._idle_ms)
+        self._set(TICK_MS if self._is_ticking else self._until_idle_tick_ms())
 
     def start_ticking(self) -> None:
         """Switch to the fast period, because a request is in flight."""
         self._is_ticking = True
         self._set(TICK_MS)
+
+    def _until_idle_tick_ms(self) -> int:
+        return self._idle_ms - time.time_ns() // 1_000_000 % self._idle_ms
 
     def _set(self, period_ms: int) -> None:
         if period_ms != self._period_ms:
@@ -56,5 +62,5 @@ class IoTimer:
         if now_s >= self._next_pressure_s:
             self._next_pressure_s = now_s + (PRESSURE_MS - TICK_MS / 2) / 1000  # expirations are late, never early
             self._on_pressure()
-            if not self._is_ticking:
-                self._set(self._idle_ms)
+        if not self._is_ticking:
+            self._set(self._until_idle_tick_ms())

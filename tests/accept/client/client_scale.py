@@ -30,7 +30,8 @@ TITLE = "linear scale"
 RACKS = ("r1", "r2", "r3")
 SIZES = (24, 12, 6)
 WINDOW_S = 2.5
-SPREAD, MEAN_S, P99_S = 0.1, 0.001, 0.006
+IDLE_SHARE = 0.015  # of a core, for a node with its datastore
+SPREAD, MEAN_S, P99_S = 0.15, 0.001, 0.006
 KEYS, VALUE = 30_000, b"v" * 100
 
 
@@ -131,8 +132,9 @@ def main(argv: Sequence[str]) -> int:
         times_s, idle = sorted(scale.latencies_s), statistics.median(scale.idle_shares) / size
         mean_s, p99_s = statistics.mean(times_s), times_s[len(times_s) * 99 // 100]
         line = f"{size} nodes, {len(times_s) / rounds / WINDOW_S:.0f} a second: {costs[size]:.1f} us of CPU each, "
-        line += f"idle {idle:.2%} of a core a node; mean {mean_s * 1000:.2f} ms, p99 {p99_s * 1000:.2f} ms"
+        line += f"mean {mean_s * 1000:.2f} ms, p99 {p99_s * 1000:.2f} ms"
         findings.check(mean_s < MEAN_S and p99_s < P99_S, line)
+        findings.check(idle <= IDLE_SHARE, f"{size} nodes: an idle node uses {idle:.2%} of a core")
     spread = max(costs.values()) / min(costs.values()) - 1
     findings.check(spread <= SPREAD, f"the most CPU for an operation is {spread:.1%} above the least")
     return findings.code

@@ -63,11 +63,12 @@ class LogHost:
         """Returns whether it needs ticks every few milliseconds."""
         return not self._is_closed and self.node.is_busy
 
-    def tick(self) -> bool:
+    def tick(self, is_idle: bool = False) -> bool:
+        """`is_idle`: the next call comes only after a heartbeat's period."""
         if self._is_closed:
             return False
         now_s = self.monotonic_us() / 1e6
-        if now_s < self._tick_s and not self.node.is_busy:
+        if now_s < self._tick_s and not (is_idle or self.node.is_busy):
             return False
         self._tick_s = now_s + self._context.config.peer_silence_ms / 1000 / TICKS_LEAST
         self.node.tick()

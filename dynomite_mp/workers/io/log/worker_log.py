@@ -114,7 +114,7 @@ class WorkerLog:
     def tick(self) -> None:
         """To be called while nothing is in flight; otherwise the data path does it."""
         if self._service is not None:
-            self._service.tick()
+            self._service.tick(is_idle=True)
 
     def on_link(self, link: PeerLink) -> None:
         if self._service is not None:

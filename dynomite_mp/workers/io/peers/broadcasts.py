@@ -47,6 +47,7 @@ class Broadcasts:
         self._last_numbers: dict[int, int] = {}  # by sender, the least recent first
         self.set_routes = relay.set_routes
         self.set_unreachable = relay.set_unreachable
+        self.awaited = relay.awaited
         self.handlers: dict[str, Callable[..., Any]] = {}
         self.subject_words: dict[str, int] = {}
         """By verb: how many of its first arguments are the subject."""

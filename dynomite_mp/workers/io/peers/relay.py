@@ -114,6 +114,11 @@ class Relay:
                 self._calls.hurry(*way.connection)
         self._unreachable = places
 
+    def awaited(self) -> list[str]:
+        """Return the places in this datacenter that have not answered a broadcast yet."""
+        ways = self._ways.get(questions.OWN_DATACENTER, ())
+        return [way.place for way in ways if way.sender is not None and not way.sender.done()]
+
     def forward(self, place: str, news: bytes, answered: Callable[[bytes], object]) -> None:
         """Send on another node's broadcast. `answered` gets empty bytes if it may be lost."""
         if ways := self._ways.get(place):
