@@ -73,7 +73,7 @@ class MovingDisaster(Disaster):
         name, self._change = rng.choice(list(changes_of(self.world).items()))
         self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
-        self.problems, self.declared = [], []
+        self.problems, self.declared, self.last_steps = [], [], []
         self._unmapped, self._restored, self._stops = set(), set(), Counter()
         self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
