@@ -84,7 +84,10 @@ cdef class RedisExecutor:
         cdef Strings overwritten = Strings.__new__(Strings)
         cdef list plans = plans_for(given.slices, given.used, protocol, now_ms)
         cdef Work work = Work(False, keys, plans, given.size_bytes, protocol)
-        cdef Plan plan
+        cdef Plan plan = plans[0] if len(plans) == 1 else None
+        if plan is not None and plan.run is not None:
+            work.is_write, work.keys, work.overwritten = plan.is_write, plan.keys, plan.run.overwritten
+            return work
         for plan in plans:
             work.is_write |= plan.is_write
             work.has_other_keys |= plan.has_other_keys
@@ -436,6 +439,10 @@ cdef int take_results(Work work) except -1:
         plan = work.plan
         work.reply = plan.reply if plan.run is None else replies_of_run(plan).string(0)
         work.writes, work.strays, work.messages, work.failed = plan.writes, plan.strays, plan.messages, plan.failed
+        return 0
+    plan = work.plan[0] if len(work.plan) == 1 else None
+    if plan is not None and plan.run is not None:
+        work.reply, work.writes = pack(replies_of_run(plan)), plan.writes
         return 0
     replies, writes, strays, messages = Strings.__new__(Strings), Writes.__new__(Writes), [], []
     for plan in work.plan:

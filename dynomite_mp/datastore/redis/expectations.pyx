@@ -42,6 +42,7 @@ cdef class EntryKeys:
 
     cdef int probe(self, Strings names) except -1:
         cdef Py_ssize_t at
+        self.before.reserve(names.used)
         for at in range(names.used):
             self.before.put(names.slices[at], UNPROBED, False)
         return 0
@@ -82,6 +83,8 @@ cdef class EntryKeys:
         cdef bint builds
         cdef int64_t deadline
         cdef Py_ssize_t at = 0, index, known, place
+        found.reserve(writes.used)
+        seen.reserve(writes.count)
         while next_write(writes, &at, &write):
             builds = write.kind != KIND_OVERWRITE and write.kind != KIND_RELOAD and write.kind != KIND_CANCELLED
             for index in range(write.key_count):

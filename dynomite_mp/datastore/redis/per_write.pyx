@@ -318,6 +318,7 @@ cdef class Run:
         cdef Py_ssize_t at
         if replies.used != self.steps.used:
             raise ValueError(f"the datastore has given {replies.used} replies to {self.steps.used} commands")
+        found.reserve(3 * self.keys.used)
         for at in range(self.keys.used):
             key = &self.keys.slices[at]
             command, reply = self.steps.slices[key.number], replies.slices[key.number]

@@ -74,6 +74,7 @@ cpdef Steps about_each(bytes word, names):
     cdef Steps found = Steps.__new__(Steps)
     cdef Slice command
     cdef Py_ssize_t at
+    found.reserve(keys.used)
     for at in range(keys.used):
         _owner = about(word, keys.slices[at], &command)
         found.push(command, command.number)
@@ -95,6 +96,7 @@ cpdef Steps steps_of(Writes writes):
     cdef Steps found = Steps.__new__(Steps)
     cdef WriteView write
     cdef Py_ssize_t at = 0
+    found.reserve(writes.count)
     while next_write(writes, &at, &write):
         if write.command.n:
             found.push(write.command[0], write.database)

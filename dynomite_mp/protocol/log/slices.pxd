@@ -1,6 +1,7 @@
 # Lists of byte strings, keys and writes that need no Python object for each item. See slices.pyx.
 cimport cython
 from cpython.object cimport PyObject
+from cpython.ref cimport Py_XINCREF
 from libc.stdint cimport int64_t, uint32_t
 
 
@@ -32,7 +33,18 @@ cdef class Slices:
     cdef readonly size_t size_bytes
     cdef Slice[4] first             # a short list needs no allocation
 
-    cdef int push(self, Slice item, int64_t number) except -1
+    @cython.final
+    cdef inline int push(self, Slice item, int64_t number) except -1:
+        if self.used == self.room:
+            self.reserve(1)
+        cdef Slice* added = self.slices + self.used
+        added.owner, added.p, added.n, added.number = item.owner, item.p, item.n, number
+        Py_XINCREF(item.owner)
+        self.used += 1
+        self.size_bytes += item.n
+        return 0
+
+    cdef int reserve(self, Py_ssize_t count) except -1
     cdef int push_range(self, Slices other, Py_ssize_t start, Py_ssize_t end) except -1
     cdef object item(self, Py_ssize_t at)
     cdef list listed(self)

@@ -61,27 +61,24 @@ cdef class Slices:
         if self.slices != self.first:
             PyMem_Free(self.slices)
 
-    cdef int push(self, Slice item, int64_t number) except -1:
+    cdef int reserve(self, Py_ssize_t count) except -1:
         cdef Slice* grown
-        cdef Py_ssize_t room = max(2 * self.room, 16)
-        if self.used == self.room:
+        cdef Py_ssize_t room = max(2 * self.room, 16, self.used + count)
+        if self.used + count > self.room:
             grown = <Slice*>PyMem_Realloc(NULL if self.slices == self.first else self.slices, room * sizeof(Slice))
             if grown == NULL:
                 raise MemoryError
             if self.slices == self.first:
                 memcpy(grown, self.first, sizeof(self.first))
             self.slices, self.room = grown, room
-        Py_XINCREF(item.owner)
-        item.number = number
-        self.slices[self.used] = item
-        self.used += 1
-        self.size_bytes += item.n
         return 0
 
     cdef int push_range(self, Slices other, Py_ssize_t start, Py_ssize_t end) except -1:
         cdef Py_ssize_t at
-        for at in range(max(start, 0), min(end, other.used)):
-            Slices.push(self, other.slices[at], other.slices[at].number)
+        start, end = max(start, 0), min(end, other.used)
+        self.reserve(end - start)
+        for at in range(start, end):
+            self.push(other.slices[at], other.slices[at].number)
         return 0
 
     cdef object item(self, Py_ssize_t at):
@@ -122,6 +119,9 @@ cdef class Strings(Slices):
                 self.append(string)
 
     cpdef Strings part(self, Py_ssize_t start, Py_ssize_t end):
+        """The result may be this list itself, so it must not be changed."""
+        if start <= 0 and end >= self.used:
+            return self
         cdef Strings found = Strings.__new__(Strings)
         found.push_range(self, start, end)
         return found
@@ -167,7 +167,7 @@ cdef class Keys(Strings):
         cdef size_t mask = 63, old, at
         cdef Bucket* grown
         if 2 * <size_t>self.used > self.mask:
-            while 4 * <size_t>self.used > mask:
+            while 2 * <size_t>self.room > mask:
                 mask = 2 * mask + 1
             grown = <Bucket*>PyMem_Calloc(mask + 1, sizeof(Bucket))
             if grown == NULL:
@@ -222,6 +222,7 @@ cdef class Keys(Strings):
         """Add copies of the keys, so that their commands can be freed. Each of them gets the number."""
         cdef Strings given = as_strings(keys)
         cdef Py_ssize_t at, place
+        self.reserve(given.used)
         for at in range(given.used):
             place = self.put(given.slices[at], number, True)
             self.slices[place].number = number

@@ -145,7 +145,9 @@ cdef inline object take_any(Slice* rest):
 cdef Strings take_strings(Slice* rest, bint is_map):
     cdef Strings found = Deadlines.__new__(Deadlines) if is_map else Strings.__new__(Strings)
     cdef Slice string
-    for _ in range(take_count(rest, is_map)):
+    cdef Py_ssize_t count = take_count(rest, is_map), _at
+    found.reserve(count)
+    for _at in range(count):
         take_string(rest, &string)
         found.push(string, take_number(rest) if is_map else 0)
     return found
@@ -155,8 +157,9 @@ cdef Writes take_writes(Slice* rest):
     cdef Writes found = Writes.__new__(Writes)
     cdef Slice keys, key, command, expected
     cdef int64_t kind, database
-    cdef Py_ssize_t key_count, _write, _key
-    for _write in range(take_count(rest, False)):
+    cdef Py_ssize_t count = take_count(rest, False), key_count, _write, _key
+    found.reserve(3 * count)
+    for _write in range(count):
         take_fields(rest, 6)
         kind = take_number(rest)
         database = take_number(rest)

@@ -11,7 +11,7 @@ import base64
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.protocol.memcache.commands import Manner
@@ -32,12 +32,13 @@ ADMINISTRATION: Final = (b"shutdown", b"slabs", b"lru", b"lru_crawler", b"watch"
 Words = list[bytes]
 
 
-class Reading(NamedTuple):
-    words: tuple[bytes, ...]
-    """The words of the request in array form, without the value."""
-    manner: Manner = Manner.STORING
-    data_bytes: int = 0
-    """The number of bytes that follow the line, including their own CRLF."""
+class Reading:
+    def __init__(self, words: tuple[bytes, ...], manner: Manner = Manner.STORING, data_bytes: int = 0) -> None:
+        self.words = words
+        """The words of the request in array form, without the value."""
+        self.manner = manner
+        self.data_bytes = data_bytes
+        """The number of bytes that follow the line, including their own CRLF."""
 
 
 def read(line: bytes) -> Reading:
