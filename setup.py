@@ -31,7 +31,10 @@ DIRECTIVES = {
     "auto_pickle": False,
     "emit_code_comments": False,
 }
-AS_PYTHON = "# cython: boundscheck=True, wraparound=True, cdivision=False, annotation_typing=False, infer_types=True\n"
+AS_PYTHON = (
+    "# cython: boundscheck=True, wraparound=True, cdivision=False, annotation_typing=False, infer_types=True, "
+    "binding=False\n"
+)
 """A compiled .py file keeps Python's indexes and division. As C types, annotations would refuse subclasses."""
 SUPPORT = "dynomite_mp._support"
 """Module of Cython's own functions, which the others share instead of each having them."""
@@ -105,6 +108,9 @@ def extensions() -> list[Extension]:
         "extra_link_args": LINK,
     }
     found = [Extension(dotted(whole), [str(whole)], **how) for whole in sorted(sizes, key=sizes.get, reverse=True)]
+    for extension in found:
+        if extension.sources[0].endswith(".py"):  # it runs once after each wake-up, so its cost is cache misses
+            extension.extra_compile_args = [flag.replace("-O2", "-Os") for flag in COMPILE]
     server_module = Extension(dotted(SERVER_MODULE), [str(SERVER_MODULE)], extra_compile_args=["-O2", "-g0"])
     return [*found, Extension(SUPPORT, [], **how), server_module]
 

@@ -2,10 +2,13 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from dynomite_mp.replication.log.peers cimport Peers
+
 
 @cython.final
 cdef class Environment:
-    cdef public object remote, datacenter, peers, host, limits, commands, irreplaceable, outboxes, bulk
+    cdef public object remote, datacenter, host, limits, commands, irreplaceable, outboxes, bulk
+    cdef public Peers peers
     cdef public str me
     cdef public double heartbeat_ms, now_ms, busy_until_ms
     cdef public int64_t clock_jumps, stepped_back_from_ms

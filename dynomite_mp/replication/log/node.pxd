@@ -5,6 +5,7 @@ from dynomite_mp.protocol.log.framing cimport frame_of, opened
 from dynomite_mp.replication.log.coordinator cimport Coordinator
 from dynomite_mp.replication.log.environment cimport Environment
 from dynomite_mp.replication.log.jobs cimport Jobs
+from dynomite_mp.replication.log.peers cimport Peers
 
 cdef Py_ssize_t LARGE_BYTES
 cdef object Busy, Heartbeat, Held, Part, Receipt, Relay, Replies, RESET
@@ -14,7 +15,8 @@ cdef object Busy, Heartbeat, Held, Part, Receipt, Relay, Replies, RESET
 cdef class LogNode:
     cdef dict __dict__              # the fields that no entry needs
     cdef public Environment _env
-    cdef public object _me, _host, peers
+    cdef public object _me, _host
+    cdef public Peers peers
     cdef public dict replicas, other_origins, _by_name, _peers, _queues
     cdef public list coordinators, _all
     cdef public bint _has_changed, _is_frozen

@@ -3,13 +3,15 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from dynomite_mp.replication.log.node cimport LogNode
+from dynomite_mp.workers.io.path.log_path cimport LogPath
 
 cdef object Exchange, monotonic_ns, time_ns
 
 
 cdef class LogHost:
     cdef public LogNode node
-    cdef public object _context, _log_path, _count, tell_written, reply, reply_all
+    cdef public LogPath _log_path
+    cdef public object _context, _count, tell_written, reply, reply_all
     cdef public dict _links, _peers, wanted_keys
     cdef public set _awaited
     cdef public bint _is_closed
