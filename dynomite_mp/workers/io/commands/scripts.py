@@ -9,6 +9,7 @@ Invariant: if a client's words are replaced, its session keeps them, so that SLO
 """
 
 from collections import OrderedDict
+from functools import lru_cache
 from typing import Final
 
 from dynomite_mp.enums import ClusterMode, Consistency
@@ -190,8 +191,7 @@ class Scripts:
             known.pop((session.database, PLAIN_IDS[b"evalsha"], name_of(text)), None)
         known.pop((session.database, PLAIN_IDS[b"eval"], text), None)
         if len(known) < CALLS_MOST and self._guarded(worst, session.database) is worst:
-            head = b"" if name == b"eval" else request(b"EVAL", text).partition(b"\n")[2]
-            known[session.database, PLAIN_IDS[name], sent[1]] = head
+            known[session.database, PLAIN_IDS[name], sent[1]] = b"" if name == b"eval" else _first_words(text)
 
     def _call(self, session: Session, words: list[bytes]) -> Verdict:
         if not self._functions.is_known:
@@ -247,3 +247,9 @@ class Scripts:
 
     async def _exist(self, session: Session, names: list[bytes]) -> bytes:
         return encode_reply([int(await self._text_of(name.lower(), session) is not None) for name in names], 2)
+
+
+@lru_cache(256)
+def _first_words(text: bytes) -> bytes:
+    """Encode EVAL and the text once for all clients."""
+    return request(b"EVAL", text).partition(b"\n")[2]
