@@ -86,7 +86,7 @@ class WrittenHash:
 
 
 def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
-    hashes = defaultdict[bytes, WrittenHash](WrittenHash)
+    hashes: dict[bytes, WrittenHash] = defaultdict(WrittenHash)
     for _, _, names, command, _, deadline in writes:
         if names and (written := hashes.get(names[0])):
             if CARRYING.match(command):

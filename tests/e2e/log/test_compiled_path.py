@@ -64,7 +64,7 @@ def test_redis(interpreted, tmp_path):
     requests = [
         ("INCR", "count"), ("SET", "key", "value"), ("SET", "lock", "me", "PX", 9000), ("HINCRBY", "hash", "field", 1),
         ("LPUSH", "jobs", "job"), ("RPOP", "jobs"), ("EXPIRE", "count", 100), ("DEL", "key"),
-        ("EVAL", SCRIPT, 1, "key", 1),
+        ("EVAL", SCRIPT, 1, "key", 1), ("XADD", "stream", "*", "a", 1), ("HSETNX", "hash", "field", 1),
     ]  # fmt: skip
     with cluster_with_hook(tmp_path) as cluster:
         leader = cluster.leader_of(b"key")

@@ -1,0 +1,1 @@
+# field_deadlines.py is compiled without C types.

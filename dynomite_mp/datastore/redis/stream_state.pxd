@@ -1,0 +1,1 @@
+# stream_state.py is compiled without C types.
