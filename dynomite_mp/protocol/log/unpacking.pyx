@@ -118,7 +118,7 @@ cdef object take_value(Slice* rest, bint is_lua, int depth):
         return list(fields) if is_lua else fields
     if mark >> 4 == 8 or mark in (0xde, 0xdf):
         pairs = {}
-        for at in range(take_count(rest, True)):
+        for _ in range(take_count(rest, True)):
             key = take_value(rest, is_lua, depth + 1)
             pairs[key] = take_value(rest, is_lua, depth + 1)
         return pairs

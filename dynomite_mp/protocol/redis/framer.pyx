@@ -22,6 +22,7 @@ from dynomite_mp.protocol.frames cimport (
     FRAME_ERROR, FRAME_MORE, FRAME_OK, SCAN_ARGS, ArgWalk, KeyWalk, ReplyScan, RequestScan, Span, reply_scan_reset,
     request_scan_reset,
 )
+from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.redis.resp cimport (
     inline_to_array, next_reply, next_request, request_key, request_refusal, walk_args, walk_key, walk_keys, walk_next,
 )
@@ -29,6 +30,7 @@ from dynomite_mp.protocol.redis.resp cimport (
 RequestFrame = namedtuple("RequestFrame", "args raw is_inline")
 ReplyFrame = namedtuple("ReplyFrame", "kind is_push is_error has_attribute raw")
 FrameKeys = namedtuple("FrameKeys", "keys places error refusal")
+compile_constructors(RequestFrame, FrameKeys)
 
 
 cdef inline bytes cut(const char* p, const Span* at):
