@@ -70,7 +70,7 @@ class Arrivals:
     def __init__(
         self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], *, is_filling: bool
     ) -> None:
-        self._absent = absent
+        self._absent, self._missing = absent, copy.missing
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
         self._is_filling = is_filling
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
@@ -139,6 +139,8 @@ class Arrivals:
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours = self._marks.setdefault(key, Marks())
             verdict = self._judge(page, key, Marks.unpacked(packed), window)
+            if verdict.asks:
+                self._want(self._sender, key, verdict.asks, True, WHOLE)
             if verdict.publishes:
                 self.to_publish[key] = False, WHOLE
             if verdict.takes:
@@ -155,12 +157,12 @@ class Arrivals:
         return [(plain, copied_reply(b"", None, Lifetime().packed), FROM_REMOTE_VALUE), *merged] if plain else merged
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
-        ours = self._marks[key]
+        ours, (asked, _) = self._marks[key], self._missing.keys.get(key, (0, 0))
         own = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
         if not own:
-            return judge(page, theirs, ours, window, self._own, self._absent)
+            return judge(page, theirs, ours, window, self._own, self._absent, asked)
         ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
-        verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent)
+        verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent, asked)
         # The value may lack a write that its vector claims, and a third datacenter may have that write.
         return verdict._replace(publishes=True) if verdict.takes and UNLIMITED in own.values() else verdict
 
@@ -210,7 +212,7 @@ class Arrivals:
         if marks := self._marks.get(key):
             known = joined(seen, {entry.origin: entry.number})
             if marks.unseen(known):  # those writes cannot be repeated on top of it, so a later value must have them
-                self._want(entry, key, entry.place, False, WHOLE)
+                self._want(entry, key, entry.place, is_needed and key in self._missing.keys, WHOLE)
             if marks.unseen(known) or marks.unseen_value(known) > entry.clock:
                 return []
             marks.contains = seen

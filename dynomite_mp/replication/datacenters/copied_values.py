@@ -8,6 +8,8 @@
       only modify it                                       top of it
     otherwise                                            the side with the latest write wins
 
+A shard that takes the positions of a source with a skipped write asks for that write's result too.
+
 After a conflict, the shard sends its result to all datacenters, as after any conflict that no rule settles. That makes
 a third datacenter equal too, which may have merged the same writes one by one.
 """
@@ -55,11 +57,36 @@ class Verdict(NamedTuple):
     """What the log keeps of the value's history."""
     repeats: Sequence[Item] = ()
     publishes: bool = False
+    asks: int = 0
+    """The place that has a write which the shard's positions will claim, and which the key may lack."""
 
 
-def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = ()) -> Verdict:
+def judge(
+    page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = (), asked: int = 0
+) -> Verdict:
     """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin. `absent` are
-    the places that answer no wish."""
+    the places that answer no wish. `asked`: the place whose value the key waits for; see missing_values.py."""
+    supplier, seen = theirs.supplier, page.values.seen
+    has_result = bool(asked) and not (supplier or _is_ahead(page.mine, seen, asked))
+    verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
+    if supplier not in (0, place_of(own), *absent) and (verdict.takes or _is_ahead(seen, page.mine, supplier)):
+        return verdict._replace(asks=supplier)
+    if not asked or verdict == Verdict() or (has_result and verdict.takes):
+        return verdict
+    if asked not in absent:
+        return verdict._replace(asks=asked)
+    # A source that is behind catches up with this shard, and then sends its own value.
+    return verdict if verdict.takes or verdict.marks or supplier or has_result else Verdict()
+
+
+def _is_ahead(vector: Seen, other: Seen, place: int) -> bool:
+    return any(place_of(origin) == place and last > other.get(origin, 0) for origin, last in vector.items())
+
+
+def _compare(
+    page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int], *, has_result: bool
+) -> Verdict:
+    """`has_result`: the value has the write that the shard has skipped."""
     floor, mine = page.values.floor, joined(page.mine, ours.contains)
     is_untouched = not (window.items or ours.writes or ours.value)
     if page.is_plain and is_untouched and theirs == Marks():
@@ -78,7 +105,7 @@ def judge(page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, a
     if page.mode is Mode.ADDS:
         return Verdict(not (news or new_value or unnamed or items or value))
     # The key may lack a write that the shard's vector claims. Its value must not be the answer to the source's request.
-    is_lacking = is_wanted and not (unnamed or items) and window.awaits_value(seen.get(own, 0))
+    is_lacking = not (unnamed or items) and (has_result or (is_wanted and window.awaits_value(seen.get(own, 0))))
     if not (news or new_value or is_lacking):
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
             return Verdict(publishes=is_wanted)

@@ -80,6 +80,7 @@ class Exchange:
         self.homes = Homes(env, shard)
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
+        self._complete: Seen = {}  # it has all writes up to these numbers, because no entry before the next one is sent
         self._repeated: list[Asked] = []  # they are merged already, and only need a reply
         self._awaiting: list[Asked] = []
         self._has_begun = False
@@ -329,12 +330,16 @@ class Exchange:
         relayed = {member for one in peers.routes for member in peers.all[one].hears_directly} - peers.routes.keys()
         reachable = {one.remote.place for one in self.shippers if one.status or relayed & set(one.remote.shard.members)}
         current = {one.remote.place: one.status.origin for one in self.shippers if one.status}
+        # A vector may name an entry that is never sent. The next one that is sent may in turn wait for that vector's.
+        for origin, held in self._held.items():
+            if held[0].request.protocol <= self._copy.origins.get(origin, 0):
+                self._complete[origin] = held[0].request.number - 1
 
         def has(position: Sequence[int]) -> bool:
             origin, place = position[0], place_of(position[0])
             is_coming = place in reachable and current.get(place, origin) == origin
             is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= position[1]
-            return not is_coming or self._copy.origins.get(origin, 0) >= position[1]
+            return not is_coming or max(self._copy.origins.get(origin, 0), self._complete.get(origin, 0)) >= position[1]
 
         ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one.request.payload)], []
         self._awaiting = [one for one in self._awaiting if not has(one.request.payload)]
@@ -392,7 +397,7 @@ class Exchange:
         place, vector = place_of(origin), self._vector(origin, request)
         mine = {**self._positions.shared(place, self._copy.origins), origin: number}
         lacking = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
-        is_early = any(place_of(one) in self._by_place for one in lacking)
+        is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in lacking)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[1] if page else writes) for key in write[2])
@@ -438,6 +443,7 @@ class Exchange:
         self._last_page = self._copy.log.last
         if is_last:
             self.catch_up.finish()
+            self.history.note_catch_up()
             self.find_receivers()
 
     def forget_old(self) -> None:

@@ -17,7 +17,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import Entry, entry_of
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.window import Window
 from dynomite_mp.replication.log.environment import Environment
@@ -60,6 +60,11 @@ class MergeHistory:
     def reset(self) -> None:
         """The shard has a new origin."""
         self._base = None
+
+    def note_catch_up(self) -> None:
+        """The shard's positions now include the values of earlier entries."""
+        if self._base is not None:
+            self._move_base(self.window.since)
 
     def _is_covered(self, place: int, seen: Seen) -> bool:
         """Whether the window has all writes that this vector lacks."""
@@ -159,6 +164,8 @@ class MergeHistory:
         found = {key: Marks() for key in keys}
         for key, marks in () if is_covered else positions.marks_of(found).items():
             base = self._bases[place]  # the table may also have entries that the window has
+            copied = ((one, self._copy.origins.get(slot(Slot.COPIED, one), 0)) for one in marks.contains)
+            base = joined(base, {one: min(most, marks.contains[one]) for one, most in copied})
             writes = marks.writes.items()
             marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in writes}
             found[key] = marks

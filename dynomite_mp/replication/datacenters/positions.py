@@ -142,8 +142,13 @@ class Positions:
         return {**self.shared(place, self._copy.origins), self.origin: self._copy.log.number_of(self._copy.log.last)}
 
     def behind(self, seq: int) -> Seen:
-        """Return at least what the shard had behind that entry, for `shared`."""
-        return self._with_own(self._seen_at(seq), self._copy.log.number_of(seq))
+        """Return at least what the shard had behind that entry, for `shared`. That includes the writes of copied
+        values, although the positions rise only with the last page."""
+        seen, origins = self._seen_at(seq), self._copy.origins
+        if slot(Slot.COPIED) in origins:
+            paged = ((one, last, seen.get(slot(Slot.COPIED, one))) for one, last in remote_origins(origins).items())
+            seen = joined(seen, {one: min(last, most) for one, last, most in paged if most})
+        return self._with_own(seen, self._copy.log.number_of(seq))
 
     def _seen_at(self, seq: int) -> Seen:
         entry = self._entry(max(seq, self._copy.log.first)) if seq else None

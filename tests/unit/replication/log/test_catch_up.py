@@ -5,7 +5,8 @@ import copy
 import pytest
 
 from dynomite_mp.datastore.redis import store
-from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.protocol.log.messages import REMOTE, Decide
+from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
@@ -398,3 +399,14 @@ def test_racks_that_first_meet_merge_values_that_are_too_large_for_restore(monke
     assert world.run(20, lambda: all(stored(one, key) for one in world.machines.values() for key in keys))
     settled(world)
     assert stored(machine, "both") == [world.leader_of(world.shards[0]).member.encode(), b"x" * 90]
+
+
+def test_two_entries_do_not_wait_for_each_other_because_of_one_that_is_never_sent():
+    world, one, *others = datacenters(3)
+    settled(world)
+    exchange, (first, second) = leader(one).exchange, (leader(other).exchange.origin for other in others)
+    merged = exchange.status().origins
+    for origin, step, seen in ((first, 2, {second: merged[second] + 1}), (second, 1, {first: merged[first] + 1})):
+        request = merged[origin] + step, REMOTE, 0, merged[origin], ([], {}, (), seen, None, {}), 0, 0
+        exchange.hold(Asked("", origin, Request(*request)))
+    assert [asked.origin for asked in exchange.release()] == [second]

@@ -16,7 +16,8 @@ from tests.sim.log.datacenters import call, datacenters, settled
 from tests.sim.log.runs import FAULTS
 
 
-def test_the_floor_covers_a_copied_value_whose_entry_was_dropped_before_the_last_page():
+def caught_up():
+    """Return a replica, its entry with a copied value, and the origin and number of that value's write."""
     world, one, other = datacenters(limits=Limits(recent_bytes=1 << 20))
     call(one, "SET", "first", "v")
     settled(world)
@@ -29,11 +30,17 @@ def test_the_floor_covers_a_copied_value_whose_entry_was_dropped_before_the_last
     restart()
     settled(world)
     (replica,) = other.node.replicas.values()
-    log, positions = replica.copy.log, replica.role.exchange._positions
+    log = replica.copy.log
     seq = next(at for at in range(log.first, log.last) if b"copied" in entry_of(log.read(at, 0)[0]).keys)
+    return replica, seq, source.role.exchange.origin, number
+
+
+def test_the_floor_covers_a_copied_value_whose_entry_was_dropped_before_the_last_page():
+    replica, seq, origin, number = caught_up()
+    log, positions = replica.copy.log, replica.role.exchange._positions
     log.trim(seq + 1, 0, 1 << 30)
     log.changes.reset(0)
-    assert positions.floor(*positions.remote)[source.role.exchange.origin] >= number
+    assert positions.floor(*positions.remote)[origin] >= number
 
 
 def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a_request():
@@ -74,3 +81,27 @@ def test_a_mark_of_a_lost_origin_without_a_position_causes_no_endless_requests(m
     call(one, "SET", "k", "v")
     settled(world)
     assert not world.counts["log_merge_conflicts"]
+
+
+def test_a_shard_that_takes_the_positions_behind_a_skipped_write_asks_for_its_result():
+    own, source, writer = (origin_of(place, 0, {}) for place in (1, 2, 3))
+    values = RemoteValues(0, 0, None, {source: 9, writer: 5}, {}, 0, {}, ())
+    pages = [Page(2, source, values, Mode.MERGES, {writer: last}, True, False, {}) for last in (4, 5)]
+    assert [judge(one, Marks(wish=9, supplier=3), Marks(), KeyWindow(), own).asks for one in pages] == [3, 0]
+
+
+def test_a_shard_that_has_skipped_a_write_never_answers_with_its_stale_value():
+    own, source, writer = (origin_of(place, 0, {}) for place in (1, 2, 3))
+
+    def verdict(last):
+        values = RemoteValues(0, 0, None, {source: 9, writer: last}, {}, 0, {}, ())
+        page = Page(2, source, values, Mode.MERGES, {source: 9, writer: 5}, True, False, {})
+        found = judge(page, Marks(wish=9), Marks(), KeyWindow(), own, absent=[3], asked=3)
+        return found.takes, found.publishes
+
+    assert [verdict(5), verdict(4)] == [(True, True), (False, False)]
+
+
+def test_the_vector_behind_an_early_page_has_the_writes_of_its_values():
+    replica, seq, origin, number = caught_up()
+    assert replica.role.exchange._positions.behind(seq)[origin] >= number
