@@ -446,8 +446,8 @@ dyn_o_mite:
   #data_dir: /var/lib/dynomite-mp
 
   # Directory for unix sockets and spill files. Keep it short: a socket's path has at most 107 bytes. Default:
-  # $RUNTIME_DIRECTORY, or $XDG_RUNTIME_DIR/dynomite-mp, or /tmp/dynomite-mp-<uid>; below it a short name of the
-  # node.
+  # $RUNTIME_DIRECTORY, or /tmp/dynomite-mp-<uid>, or $XDG_RUNTIME_DIR/dynomite-mp if /tmp is read-only; below it a
+  # short name of the node.
   #runtime_dir: /run/dynomite-mp
 
   # File that holds the pid of the supervisor. Default: none.

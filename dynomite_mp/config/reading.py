@@ -581,8 +581,13 @@ def default_data_dir(config: Config) -> Path:
 def default_runtime_dir(config: Config, data_dir: Path) -> Path:
     """Return a directory that is short enough for socket paths, and differs for each data directory."""
     runtime = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
-    session = os.environ.get("XDG_RUNTIME_DIR", "")
+    # A logout deletes the user's directory under the running node, so it is the last choice.
+    session = "" if os.access("/tmp", os.W_OK) else os.environ.get("XDG_RUNTIME_DIR", "")
     if not runtime:
         usable = 0 < len(session) < 40 and Path(session).is_dir()  # `su` keeps the variable and not the directory
         runtime = f"{session}/dynomite-mp" if usable else f"/tmp/dynomite-mp-{os.getuid()}"
-    return Path(runtime, f"{config.dyn_listen.port}-{zlib.crc32(os.fsencode(data_dir)):08x}")
+    return Path(runtime, runtime_name(config.dyn_listen.port, data_dir))
+
+
+def runtime_name(peer_port: int, data_dir: Path) -> str:
+    return f"{peer_port}-{zlib.crc32(os.fsencode(data_dir)):08x}"

@@ -534,8 +534,8 @@ class Config:
         "processes", read.read_path, None,
         "Directory for unix sockets and spill files. Keep it short: a socket's path has at most 107 bytes.",
         example="/run/dynomite-mp",
-        default_doc="$RUNTIME_DIRECTORY, or $XDG_RUNTIME_DIR/dynomite-mp, or /tmp/dynomite-mp-<uid>; below it a short"
-        " name of the node")
+        default_doc="$RUNTIME_DIRECTORY, or /tmp/dynomite-mp-<uid>, or $XDG_RUNTIME_DIR/dynomite-mp if /tmp is"
+        " read-only; below it a short name of the node")
     pid_file: Path | None = setting(
         "processes", read.read_path, None, "File that holds the pid of the supervisor.",
         default_doc="none", example="/run/dynomite-mp/node.pid")

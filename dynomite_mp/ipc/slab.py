@@ -9,7 +9,7 @@ import os
 from collections.abc import Mapping as MappingType
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, ClassVar, Self
 
 import msgpack  # type: ignore[import-untyped]
 import posix_ipc  # type: ignore[import-not-found]
@@ -110,6 +110,8 @@ class ProcessValues:
 class Slab:
     """A node's slab, mapped read-only. The values keep changing, and every method reads them again."""
 
+    _kept: ClassVar[dict[str, Mapping]] = {}
+
     def __init__(self, memory: Mapping, name: str) -> None:
         self.name = name
         self._memory = memory
@@ -129,6 +131,8 @@ class Slab:
     @classmethod
     def open(cls, name: str) -> Self:
         """Map the slab of that name; SlabError if there is none."""
+        if name in cls._kept:
+            return cls(cls._kept[name], name)
         try:
             segment = posix_ipc.SharedMemory(name, read_only=True)
         except (posix_ipc.ExistentialError, posix_ipc.PermissionsError) as problem:
@@ -141,6 +145,10 @@ class Slab:
         finally:
             segment.close_fd()
         return cls(memory, name)
+
+    def keep(self) -> None:
+        """Let this process and its forks open the slab after its name is gone. systemd removes names at a logout."""
+        self._kept[self.name] = self._memory
 
     @staticmethod
     def list_mine() -> list[str]:

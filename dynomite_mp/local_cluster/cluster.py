@@ -206,7 +206,7 @@ class LocalCluster:
             for node in dropped:
                 node.wait_ended()
                 node.forget_slab()
-                shutil.rmtree(node.runtime_dir, ignore_errors=True)
+                node.remove_runtime_dir()
             self.layout = layout
             self._keep([row for row in read_state(self.directory)["nodes"] if row["name"] in names])
             for node in dropped:
@@ -267,7 +267,7 @@ class LocalCluster:
             for node in self.nodes:
                 node.kill()
                 node.forget_slab()
-                shutil.rmtree(node.runtime_dir, ignore_errors=True)
+                node.remove_runtime_dir()
             self.release()
             if purge:
                 self._purge()

@@ -12,6 +12,7 @@ Invariants:
 import contextlib
 import os
 import select
+import shutil
 import signal
 import socket
 import time
@@ -20,6 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dynomite_mp.config.reading import runtime_name
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.ipc.segment import forget, slab_name
 from dynomite_mp.ipc.slab import Slab, SlabError
@@ -177,6 +179,11 @@ class LocalNode:
         slab = self._slab()
         if slab is not None and slab.is_stale:
             forget(self.slab_name)
+
+    def remove_runtime_dir(self) -> None:
+        """A copy of a cluster's directory still names the runtime directories of the original, and those stay."""
+        if self.runtime_dir.name == runtime_name(PEER_PORT, self.data_dir):
+            shutil.rmtree(self.runtime_dir, ignore_errors=True)
 
     def _own_processes(self, supervisor_only: bool) -> Iterator["OwnProcess"]:
         """Supervisor first. A node that is starting has no counters yet, but a pid in its lock file."""

@@ -52,6 +52,13 @@ class LockedFile:
         locked.write_pid(os.getpid())
         return locked
 
+    @classmethod
+    def of_directory(cls, path: Path) -> "LockedFile":
+        """Take a shared lock on a directory, so that systemd-tmpfiles does not delete its old files."""
+        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        fcntl.flock(fd, fcntl.LOCK_SH)
+        return cls(path, fd)
+
     def write_pid(self, pid: int) -> None:
         os.ftruncate(self.fd, 0)
         os.pwrite(self.fd, f"{pid}\n".encode(), 0)

@@ -133,7 +133,7 @@ def prepare(options: StartOptions) -> Boot:
         _take_locks(boot)
         _heal_files(boot.paths.data_dir)
         stored_phase.prepare(boot.paths.data_dir, is_pinned=not config.has_log)
-        boot.identity = NodeIdentity.next(boot.paths.data_dir)
+        boot.identity = NodeIdentity.next(boot.paths.data_dir, str(config.advertise or config.dyn_listen))
         users_in_force.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
         boot.listeners.bind(config.stats_listen, config.io_workers, peer_workers=1)
@@ -186,6 +186,7 @@ def _take_locks(boot: Boot) -> None:
     patience_ms = boot.config.drain_timeout_ms + _LEFTOVER_EXTRA_MS
     for path in (boot.paths.lock_file, boot.paths.runtime_lock_file):
         boot.locks.append(_lock(path, patience_ms, mode=0o600))
+    boot.locks.append(LockedFile.of_directory(boot.paths.runtime_dir))
     name = boot.options.pid_file or boot.config.pid_file
     if name is not None:
         _check_pid_file(Path(name))

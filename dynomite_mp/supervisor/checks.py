@@ -7,17 +7,21 @@ Not here: problems that may be gone at the next attempt, such as an address in u
 
 import os
 from collections.abc import Mapping
+from pathlib import Path
 
 from dynomite_mp.config.credentials import Credentials, read_credentials
 from dynomite_mp.config.reading import Config
-from dynomite_mp.config.values import SeedProvider
+from dynomite_mp.config.values import Address, SeedProvider
 from dynomite_mp.datastore import managed
 from dynomite_mp.enums import DataStore, SecureServerOption
 from dynomite_mp.errors import TopologyError
+from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.membership.view import configured_topology
+from dynomite_mp.node.identity import last_address
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
+from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.io.log.members import check_racks
 
@@ -27,6 +31,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
     topology = configured_topology(config)
     data_dir = NodePaths.of(config).data_dir
     stored = read_stored(data_dir)
+    _check_owner(config, topology, stored, data_dir)
     if stored.map is None and not config.join:  # else the seeds do not count
         _check_homes(config, topology)
     if config.has_log and (stored.pinned or not config.join):
@@ -47,6 +52,27 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
         else:
             managed.find(NodePaths.of(config).data_dir, config.datastore_persistence.value, environ)
     return credentials
+
+
+def _check_owner(config: Config, topology: Topology, stored: Stored, data_dir: Path) -> None:
+    """Refuse the data_dir of a member at another address, as on a cloned machine.
+
+    The stored nodes would overrule the file. This node would then acknowledge writes in that member's place, while the
+    other nodes go on using the member.
+    """
+    nodes = stored.map.nodes if stored.map else stored.pinned
+    owner = next((node for node in nodes if node.id == stored.id), None)
+    if owner is None or is_wildcard(owner.host) or is_wildcard(topology.local.host):
+        return
+    address = str(Address(owner.host, owner.port))
+    # Behind NAT or a DNS name, the configured address has never been the stored one.
+    has_moved = address == last_address(data_dir) and address not in (str(config.advertise), str(config.dyn_listen))
+    is_overruled = len(nodes) > 1 and (stored.map is not None or set(owner.tokens) != set(topology.local.tokens))
+    if has_moved and (is_overruled or config.join):
+        raise TopologyError(
+            f"{data_dir} belongs to the node {address}, but this node is {config.advertise or config.dyn_listen}",
+            "correct `data_dir` or the address; give a new node an empty data_dir",
+        )
 
 
 def _check_homes(config: Config, topology: Topology) -> None:

@@ -82,6 +82,7 @@ class Supervisor:
         self.fabric, spill = make_memory(parts)
         self.port = self.fabric.port(Role.SUPERVISOR)
         self._slab = Slab.open(parts.paths.slab_name)
+        self._slab.keep()
         self.proxies = Proxies(self.port, spill)
         self._receivers = receivers(self, self.port, spill)
         self._credentials = CredentialWatch(

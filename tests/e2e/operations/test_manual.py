@@ -104,7 +104,7 @@ def test_the_commands_of_a_page_give_the_output_that_it_shows(namespaces, page, 
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "XDG_STATE_HOME": str(scratch),
-        "XDG_RUNTIME_DIR": str(scratch),
+        "RUNTIME_DIRECTORY": str(scratch),
     }
     script = [*NAMESPACES, "sh", "-c", f'{SET_UP} && "$@"', "sh", sys.executable, __file__, page, str(scratch)]
     done = subprocess.run(script, env=environment, capture_output=True, text=True, timeout=280, start_new_session=True)

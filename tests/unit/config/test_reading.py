@@ -268,6 +268,8 @@ def test_directories_follow_the_environment(monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_STATE_HOME", "/xdg")
     monkeypatch.setenv("XDG_RUNTIME_DIR", "/tmp")
     assert defaults().data_dir == Path("/xdg/dynomite-mp", node)
+    assert str(defaults().runtime_dir).startswith("/tmp/dynomite-mp-")  # a logout deletes XDG_RUNTIME_DIR
+    monkeypatch.setattr("os.access", lambda *_: False)
     assert defaults().runtime_dir.parent == Path("/tmp/dynomite-mp")
     for unusable in ("/tmp/there-is-no-such-directory", str(tmp_path)):  # gone; too long for sockets in it
         monkeypatch.setenv("XDG_RUNTIME_DIR", unusable)
