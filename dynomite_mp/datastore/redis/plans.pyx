@@ -9,7 +9,7 @@ from dynomite_mp.protocol.log.slices cimport Slice, Strings, Writes, as_strings,
 from dynomite_mp.protocol.redis.databases cimport framed_row
 from dynomite_mp.protocol.redis.resp cimport walk_key, walk_keys
 from libc.stdint cimport int64_t
-from libc.string cimport memchr
+from libc.string cimport memchr, memcmp
 
 import re
 from functools import lru_cache
@@ -35,6 +35,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 cdef object SCRIPT_OR_SELECT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:eval|evalsha|fcall|(select))\r", re.IGNORECASE).match
 cdef object RESERVED_PATTERN = re.compile(rb"\n(?:by|get)\r\n\$\d+\r\n" + RESERVED, re.IGNORECASE).search   # of SORT
 cdef object cached_probing = lru_cache(256)(probing)
+cdef list LAST_TEXTS = [None] * 256     # by length
 cdef bytes NO_NAME = b"0" * 40      # of a script that no datastore has
 cdef tuple AS_TRANSACTION = (transactions.PLAIN, transactions.TOGETHER)
 # Plans share these, so nothing is ever added to them.
@@ -100,7 +101,7 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
     row, words = None if found == NULL else BY_ID[found.id], words_in(bare)
     plan = new_plan(database, [bare])
     plan.protocol = protocol
-    if is_marked and RESERVED in bare and has_reserved_key(command):
+    if is_marked and has_reserved_prefix(slice_of(bare)) and has_reserved_key(command):
         plan.commands, plan.reply, plan.protocol = [], error_line("reserved_key"), 0
     elif row is None or row.access != "write":
         if row is not None and row.name == "dyno:await":
@@ -116,6 +117,16 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
         plan.is_overwrite = overwrites(found, bare, &scan)
         plan.probed = NO_KEYS if plan.is_overwrite else plan.keys
     return plan
+
+
+cdef bint has_reserved_prefix(Slice text) except -1:
+    """Its first byte is rare, so looking for that is the fastest search through a script."""
+    cdef bytes prefix = RESERVED
+    cdef const char* end = text.p + text.n
+    cdef const char* found = <const char*>memchr(text.p, MARK, text.n)
+    while found != NULL and (end - found < len(prefix) or memcmp(found, <char*>prefix, len(prefix))):
+        found = <const char*>memchr(found + 1, MARK, end - found - 1)
+    return found != NULL
 
 
 cdef bint has_reserved_key(bytes command) except -1:
@@ -194,6 +205,16 @@ cdef int add_script(Plan plan, Py_ssize_t at, list words, int database) except -
     return 0
 
 
+cdef tuple wrapped(bytes text, int database, position):
+    """An equal text of an earlier call has its hash already, and comparing costs far less than hashing."""
+    cdef Py_ssize_t place = len(text) % len(LAST_TEXTS)
+    if len(text) > CACHED_BYTES:
+        return probing(text, database, position)
+    if LAST_TEXTS[place] != text:
+        LAST_TEXTS[place] = text
+    return cached_probing(LAST_TEXTS[place], database, position)
+
+
 cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
     """Replace each script by one that records its calls. `functions` has those that the plan calls, if they exist.
 
@@ -209,8 +230,7 @@ cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
             command, script.words = b"eval", [b"EVAL", text, *words[2:]]
             words = script.words
         if command == b"eval":
-            wrap = cached_probing if len(words[1]) <= CACHED_BYTES else probing
-            noted, script.name = wrap(words[1], script.database, position)
+            noted, script.name = wrapped(words[1], script.database, position)
             if not plan.rules:                      # the executor sends it by its text or by its name
                 script.noted = noted
                 continue
