@@ -2,7 +2,8 @@
 
 Followers get whole items (see writes). If a request does not contain the resulting item, as with incr and append, the
 leader reads the item right behind it in the same pipeline. Only the log writes the shard's keys, so nothing comes
-between the two.
+between the two. The reply of an ma with N does not say whether it has created the item, so the leader also looks for
+the item right before it.
 
 Replicas evict separately, so a write that fails is logged too:
 
@@ -39,7 +40,7 @@ from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
-from dynomite_mp.protocol.memcache.items import item_in, line_of, peek, put
+from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek, put
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -132,6 +133,8 @@ class MemcacheExecutor:
         refused: list[tuple[Work, bytes]] = []
         for step in (step for work in works for step in work.plan):
             text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
+            if _may_create_counter(step.words):
+                commands.append(text_of(peek(step.words[1], with_value=False)))
             commands.append(self._ids.asked(text) if step.words[0] in HAVE_IDS else text)
             if step.words[0] in PROBED:
                 commands.append(text_of(peek(step.words[1])))
@@ -140,6 +143,7 @@ class MemcacheExecutor:
         for work in works:
             writes: list[Write] = []
             for step in work.plan:
+                is_new = _may_create_counter(step.words) and next(replies).startswith(b"EN")
                 reply = next(replies)
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
@@ -149,7 +153,7 @@ class MemcacheExecutor:
                     made = yield from self._after_failure(step, now_ms)
                     missing: Sequence[bytes] = ()
                 else:
-                    made, missing = _writes_of(step, reply, probed, now_ms)
+                    made, missing = _writes_of(step, reply, probed, now_ms, is_new)
                 if missing:
                     _note_missing(work, step, missing, executed)
                     made = [*map(miss, missing), *made] if step.kind is None else made
@@ -206,8 +210,17 @@ def _is_add(words: Words) -> bool:
     return words[0] == b"mc:add" or (words[0] == b"mc:ms.led" and b"ME" in flags_in(words))
 
 
-def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[list[Write], Sequence[bytes]]:
-    """Return the writes of an executed command, and the keys for which it found no item."""
+def _may_create_counter(words: Words) -> bool:
+    return words[0] == b"mc:ma" and any(flag.startswith(b"N") for flag in flags_in(words))
+
+
+def _writes_of(
+    step: Step, reply: bytes, probed: bytes, now_ms: int, is_new: bool
+) -> tuple[list[Write], Sequence[bytes]]:
+    """Return the writes of an executed command, and the keys for which it found no item.
+
+    `is_new` says that the command is an ma with N, and that its item was missing.
+    """
     words = step.words
     name, key = words[:2]
     if name in OVERWRITES:
@@ -225,11 +238,10 @@ def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[li
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
         if name not in INCREMENTS:
             return [(kind, 0, (key,), effect, b"", 0)], ()
-        made, item = _increment(step, kind, effect), item_in(probed, now_ms // 1000)
-        if item and made[4] and any(flag.startswith(b"T") for flag in flags_in(words)):
-            touch = request(b"mc:mg.led", key, line_of(b"mg", key, b"T%d" % item.expiry))
-            return [made, (kind, 0, (key,), touch, HIT, 0)], ()
-        return [made], ()
+        item = item_in(probed, now_ms // 1000)
+        if is_new:
+            return ([(CREATE, 0, (key,), effect, b"", 0)], ()) if item else ([], (key,))
+        return _increment(step, kind, effect, item), ()
     is_missing = reply.startswith(MISSES) or (reply.startswith(NOT_STORED) and not is_add)
     effect = effect_of(words, reply)
     if not effect or name != b"mc:mg.led":
@@ -238,19 +250,24 @@ def _writes_of(step: Step, reply: bytes, probed: bytes, now_ms: int) -> tuple[li
     return [(kind, 0, (key,), effect, HIT, 0)], (key,) if is_created else ()
 
 
-def _increment(step: Step, kind: int, effect: bytes) -> Write:
-    """Return the write of incr, decr or ma. A merge repeats the increment, so that must never create an item.
+def _increment(step: Step, kind: int, effect: bytes, item: Item | None) -> list[Write]:
+    """Return the writes of an incr, decr or ma on an existing item. `item` is what the command has left.
 
-    It sets no deadline either, because memcached ignores the T of an ma while another client reads the item.
+    A merge repeats the increment, so that must never create an item. It sets no deadline either, because memcached
+    ignores the T of an ma while another client reads the item.
     """
     name, key, line = step.words
     flags = {flag[:1]: flag[1:] for flag in flags_in(step.words)}
-    if b"N" in flags and words_in(effect)[-1].rstrip() == (flags.get(b"J", b"").lstrip(b"0") or b"0"):
-        return CREATE, 0, (key,), effect, b"", 0
+    if b"C" in flags or (b"T" in flags and item is None):
+        return [(kind, 0, (key,), effect, b"", 0)]
     if flags:
         kept = [letter + value for letter, value in flags.items() if letter in b"DMb"]
         line = b" ".join((*line.split(b" ", 2)[:2], *kept)) + b"\r\n"
-    return kind, 0, (key,), effect, b"" if b"C" in flags else request(name, key, line), 0
+    writes: list[Write] = [(kind, 0, (key,), effect, request(name, key, line), 0)]
+    if item and b"T" in flags:
+        touch = request(b"mc:mg.led", key, line_of(b"mg", key, b"T%d" % item.expiry))
+        writes.append((kind, 0, (key,), touch, HIT, 0))
+    return writes
 
 
 def _touches(words: Words, reply: bytes) -> tuple[list[Write], Sequence[bytes]]:

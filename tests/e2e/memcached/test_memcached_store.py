@@ -246,6 +246,9 @@ SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 
     [
         (b"1", [(0, INCR), (1, INCR), (1, INCR)], b"4"),
         (None, [(1, ADD_0), (1, INCR), (0, ADD_0), (0, INCR)], b"2"),
+        (b"0", [(0, b"ma k N0 J1"), (1, b"ma k N0 J1")], b"2"),
+        (b"1", [(0, b"incr k 100"), (1, b"ma k N0 MD")], b"100"),
+        (None, [(0, b"ma k N0 J7"), (1, b"ma k N0 J+7"), (1, b"ma k N0 J7")], b"8"),
         (b"1", [(0, SET_5), (1, SET_9)], b"9"),
         (b"1", [(1, SET_9), (1, INCR), (0, SET_5)], b"5"),
         (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
@@ -275,6 +278,18 @@ def test_the_writes_of_two_sides_are_merged(connect, before, turns, merged):
     assert leader.client.get([b"k"]).get(b"k") == merged
 
 
+@pytest.mark.parametrize(("is_evicted", "text"), [(False, b"ma k T-1"), (True, b"ma k N-1")])
+def test_an_increment_that_expires_its_item_deletes_it_on_the_other_side(connect, is_evicted, text):
+    leader, other = connect("-o", "no_lru_maintainer"), connect()  # a T is ignored while that thread holds the item
+    for side in (other,) if is_evicted else (leader, other):
+        side.client.set(b"k", b"5")
+    [write] = leader.execute(text)[1].operations[0][4]
+    executor = other.store.executor()
+    work = executor.prepare_writes(other.store.conflicts().merge(1, write, 0, now_ms()))
+    other.run(executor.run([work], b"record", now_ms))
+    assert leader.client.get([b"k"]) == other.client.get([b"k"]) == {}
+
+
 def test_records_of_any_length_take_few_pages_from_the_items(connect):
     replica = connect()
     for length in (int(1.2**power) for power in range(20, 68)):
@@ -296,7 +311,7 @@ def test_small_requests_for_large_items_make_an_entry_of_bounded_size(connect, t
     leader, batch = connect("-m", "256"), Batch(0)
     executor = leader.store.executor()
     for key in store_large_items(leader):
-        if batch.has_room:
+        if batch.has_room():
             batch.add(executor.prepare(as_request(text % key), 2, now_ms()), 0, 0, 0, None, 0)
     leader.run(executor.run(batch.works, b"record", now_ms))
     assert 0 < sum(len(write[3]) + len(work.reply) for work in batch.works for write in work.writes) < 32 << 20
