@@ -112,7 +112,7 @@ NOT_E2E = $(wildcard tests/test_*.py tests/unit tests/property tests/sim tests/k
 
 .PHONY: tools
 tools: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed $(VENV)/.lint-installed $(VENV)/.docs-installed ## install all that CI needs
-	.ci/servers spin gcc chromium
+	.ci/servers spin gcc chromium mariadbd:mariadb-server
 
 # End-to-end tests wait more than they work, so more of them run at once than there are cores.
 .PHONY: test

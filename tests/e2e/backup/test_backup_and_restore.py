@@ -20,6 +20,7 @@ from dynomite_mp.cli.transfer_options import access_of
 from dynomite_mp.datastore import managed
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import rest, running_cluster
+from tests.kit.load.disk_store import giving_datastore
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import STATS_PORT, wait_for
 from tests.kit.transfers import Command, at, fails, succeeds, tool
@@ -88,6 +89,21 @@ def test_a_restore_gives_the_same_values_expiries_and_functions(source, empty, w
     assert not list(work_dir.iterdir())
     empty.call("PERSIST", "hash"), empty.call("RPUSH", "list", "more"), empty.call("DEL", "text")
     assert tool("restore", location, "--verify-only", *at(empty))["different"] == 3
+
+
+def test_the_counters_of_a_stream_on_disk_are_restored_and_verified(tmp_path):
+    with giving_datastore("lmdb") as prepare, running_cluster({"dc1": {"r1": "o"}}, prepare=prepare) as cluster:
+        (node,) = cluster.nodes
+        with node.connect(30) as link:
+            kit.run(link, [("XADD", "s", "MAXLEN", 5, f"{number}-1", "f", "v") for number in range(1, 8)])
+            kit.run(link, [("XGROUP", "CREATE", "s", "g", "5-1", "ENTRIESREAD", 5)])
+        succeeds("backup", "create", tmp_path / "backups", *at(node))
+        assert node.call("DEL", "s") == 1
+        assert succeeds("restore", tmp_path / "backups", "--verify", *at(node))["compared"] == 1
+        stream, (group,) = node.call("XINFO", "STREAM", "s"), node.call("XINFO", "GROUPS", "s")
+        assert (stream[stream.index(b"entries-added") + 1], group[group.index(b"lag") + 1]) == (7, 2)
+        assert node.call("XSETID", "s", "7-1", "ENTRIESADDED", 5) == b"OK"
+        assert tool("restore", tmp_path / "backups", "--verify-only", *at(node))["different"] == 1
 
 
 def test_keys_of_the_cluster_are_touched_only_when_that_is_asked_for(source, empty):
