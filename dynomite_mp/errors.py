@@ -364,7 +364,7 @@ _LATER: tuple[Row, ...] = (
     (
         "other_placement",
         "-ERR dynomite-mp: this node has another hash, hash_tag, data_store or databases than the cluster, or another "
-        "node's datastore, and nothing was executed; see dynomite-mp status",
+        "node's datastore or identity, and nothing was executed; see dynomite-mp status",
         NOT_YET | Fate.AWAY,
     ),
     (

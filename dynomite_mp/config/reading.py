@@ -578,11 +578,11 @@ def default_data_dir(config: Config) -> Path:
     return Path(state or f"{home}/dynomite-mp", name)
 
 
-def default_runtime_dir(config: Config, data_dir: Path) -> Path:
+def default_runtime_dir(config: Config, data_dir: Path, *, prefers_session: bool = False) -> Path:
     """Return a directory that is short enough for socket paths, and differs for each data directory."""
     runtime = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
     # A logout deletes the user's directory under the running node, so it is the last choice.
-    session = "" if os.access("/tmp", os.W_OK) else os.environ.get("XDG_RUNTIME_DIR", "")
+    session = "" if os.access("/tmp", os.W_OK) and not prefers_session else os.environ.get("XDG_RUNTIME_DIR", "")
     if not runtime:
         usable = 0 < len(session) < 40 and Path(session).is_dir()  # `su` keeps the variable and not the directory
         runtime = f"{session}/dynomite-mp" if usable else f"/tmp/dynomite-mp-{os.getuid()}"

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.membership.instances import Verdict
 from dynomite_mp.membership.places import contradiction
 from dynomite_mp.membership.topology import Node
 
@@ -46,6 +47,11 @@ class Profile(NamedTuple):
     has_used_datastore: bool = False
     """The node has stored keys at the address that `servers` now has."""
     databases: Databases = Databases()
+    instance: bytes = b""
+    verdict: Verdict = Verdict.UNKNOWN
+    """On the connecting node; see membership.instances."""
+    member_address: str = ""
+    """Where this node reaches the member that the connecting node claims to be."""
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(self))
@@ -58,10 +64,13 @@ def profile_in(packed: bytes) -> Profile | None:
         datastore, has_used, *_ = more or ("", False)
         served, leaves_others, *later = more[2] if more[2:] else Databases()
         databases = Databases(int(served), bool(leaves_others), any(later[:1]))
+        instance, verdict, member_address, *_ = more[3:] or (b"", Verdict.UNKNOWN, "")
+        verdict = Verdict(verdict)
         own = tuple(map(str, placement))[: len(PLACEMENT)]
     except (ValueError, TypeError):
         return None
     found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys), str(datastore), bool(has_used))
+    found = found._replace(instance=instance, verdict=verdict, member_address=str(member_address))
     return found._replace(databases=databases) if len(own) == len(PLACEMENT) else None
 
 

@@ -238,6 +238,9 @@ def _shortcoming(survey: Survey, name: str, report: NodeReport) -> Iterator[Find
 
 
 def _disk(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
+    if report.deleted_runtime_dir:
+        text = f"its runtime_dir {report.deleted_runtime_dir} has been deleted or emptied"
+        yield Finding(WARNING, "disk", text, "Restart the node. Exclude that directory from cleanup jobs.")
     if report.disk_free_bytes < min(DISK_SHARE * report.disk_bytes, DISK_ENOUGH_BYTES):
         text = f"the disk of data_dir is full or nearly full: {report.disk_free_bytes / MIB:.0f} MiB free"
         yield Finding(WARNING, "disk", text, "Free some space. The log grows while a replica or datacenter is down.")

@@ -117,6 +117,8 @@ class NodeReport:
     """What the datastore does not allow, although replication needs it."""
     has_foreign_keys: bool = False
     """The node writes nothing to its datastore, because the keys there are not the cluster's."""
+    deleted_runtime_dir: str = ""
+    """The path of runtime_dir, if it was deleted or emptied after the node's start."""
 
     @property
     def is_stopping(self) -> bool:

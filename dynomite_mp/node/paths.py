@@ -9,6 +9,7 @@ another user made under our name is refused, not used.
 import contextlib
 import os
 import stat
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -80,6 +81,18 @@ def make_private(path: Path, key: str) -> None:
                 f"set `{key}:` to a directory of its own, such as {path / 'dynomite-mp'}",
             )
         path.chmod(0o700)
+
+
+def link_directory(link: Path, target: Path) -> None:
+    """Make a symbolic link. A directory in its place is renamed, because it may have files of other programs."""
+    make_private(link.parent, "runtime_dir")
+    if os.path.realpath(link) == os.path.realpath(target):
+        return
+    if link.is_symlink():
+        link.unlink()
+    elif link.is_dir():
+        link.rename(tempfile.mkdtemp(prefix=f"{link.name}.old-", dir=link.parent))
+    link.symlink_to(target)
 
 
 def _is_shared(path: Path, status: os.stat_result) -> bool:

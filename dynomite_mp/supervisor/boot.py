@@ -11,6 +11,7 @@ the pid in a lock is dead, that supervisor was killed and its workers are draini
 
 import logging
 import os
+import secrets
 import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -30,7 +31,7 @@ from dynomite_mp.ipc.slab import Slab, SlabError
 from dynomite_mp.node import identity, users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
-from dynomite_mp.node.paths import LIBRARIES_FILE, NodePaths
+from dynomite_mp.node.paths import LIBRARIES_FILE, NodePaths, UnusableDirectory, link_directory
 from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
 from dynomite_mp.supervisor.notify import Notifier
@@ -77,6 +78,7 @@ class Boot:
     store: ManagedStore | None = None
     identity: NodeIdentity = field(default_factory=lambda: NodeIdentity(1, 1))
     credentials: Credentials = field(default_factory=Credentials)  # as at the start
+    run_id: int = field(default_factory=lambda: secrets.randbits(63) | 1)  # differs between copies of one data_dir
 
     @property
     def lock_fds(self) -> frozenset[int]:
@@ -131,6 +133,7 @@ def prepare(options: StartOptions) -> Boot:
         warn_of_former_data_dir(config)
         boot.paths.make()
         _take_locks(boot)
+        _link_runtime_dir(config)
         _heal_files(boot.paths.data_dir)
         stored_phase.prepare(boot.paths.data_dir, is_pinned=not config.has_log)
         boot.identity = NodeIdentity.next(boot.paths.data_dir, str(config.advertise or config.dyn_listen))
@@ -192,6 +195,16 @@ def _take_locks(boot: Boot) -> None:
         _check_pid_file(Path(name))
         boot.pid_file = _lock(Path(name).absolute(), patience_ms, mode=0o644)
         boot.locks.append(boot.pid_file)
+
+
+def _link_runtime_dir(config: Config) -> None:
+    """Programs that were written for the releases before 0.4.0 look below $XDG_RUNTIME_DIR."""
+    former = configuration.default_runtime_dir(config, config.data_dir, prefers_session=True)
+    if former != config.runtime_dir == configuration.default_runtime_dir(config, config.data_dir):
+        try:
+            link_directory(former, config.runtime_dir)
+        except (OSError, UnusableDirectory) as error:
+            logger.warning("%s cannot be linked to runtime_dir %s: %s", former, config.runtime_dir, error)
 
 
 def _check_pid_file(path: Path) -> None:

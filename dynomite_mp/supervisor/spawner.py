@@ -74,6 +74,7 @@ class Spawner:
                 settings=settings,
                 node_id=self._parts.identity.node_id,
                 node_boot=self._parts.identity.boot,
+                run_id=self._parts.run_id,
                 credentials=self._watch.credentials,
                 credentials_fd=self._watch.fd,
             )

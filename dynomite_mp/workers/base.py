@@ -91,6 +91,7 @@ class WorkerContext:
     settings: Mapping[str, Any] = field(default_factory=dict)  # changed since the node started
     node_id: int = 1  # of this node, for as long as its data_dir lives
     node_boot: int = 1  # how many times the node was started
+    run_id: int = 1  # random for each start of the node
     credentials: Credentials = field(default_factory=Credentials)  # at the fork
     credentials_fd: int = -1  # holds later credentials: node.credential_memory
 

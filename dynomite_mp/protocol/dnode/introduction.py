@@ -3,7 +3,7 @@
     connecting node                                     accepting node
     PING                                   -------->
                                            <--------    +PONG dynomite-mp <challenge> [tls]
-    DYNO HELLO <names, proofs, nonce, place> ------>
+    DYNO HELLO <names, proofs, nonce, place, instance> -->
                                            <--------    <name, proof, profile>   or   -REFUSED <reason>
 
 A proof is an HMAC of the challenge and the nonce under a cluster key, so no key crosses the network. A node presents
@@ -88,13 +88,13 @@ class ClusterIdentity:
         if claim.key is not None and claim.key not in self.keys:
             raise Refusal(OTHER_KEY)
 
-    def hello(self, challenge: bytes, nonce: bytes) -> bytes:
+    def hello(self, challenge: bytes, nonce: bytes, instance: bytes = b"") -> bytes:
         proofs = [_proof(key, b"connect", challenge, nonce) for key in self.keys]
-        return request(b"DYNO", b"HELLO", msgpack.packb([self.names, proofs, nonce, *self.place]))
+        return request(b"DYNO", b"HELLO", msgpack.packb([self.names, proofs, nonce, *self.place, instance]))
 
     def welcome(self, hello: bytes, challenge: bytes, profile: bytes = b"") -> tuple[Claim, bytes]:
         """Judge a DYNO HELLO. Return what the other node has proved, and the reply. Raise Refusal."""
-        names, proofs, nonce, place = _read_hello(hello)
+        names, proofs, nonce, place, _ = _read_hello(hello)
         if names[0] not in self.names or self.names[0] not in names:
             raise _other_name(names[0], self.names[0])
         key = self._key_of(proofs[0], b"connect", challenge, nonce)
@@ -128,6 +128,11 @@ def is_hello(payload: bytes) -> bool:
     return payload.startswith(_HELLO)
 
 
+def instance_of(hello: bytes) -> bytes:
+    """Return the packed instance of the connecting node; see membership.instances. Raise Refusal."""
+    return _read_hello(hello)[-1]
+
+
 def greeting_in(reply: bytes) -> Greeting | None:
     """Read the reply to the first PING. Return None for a bare reply. Raise Refusal."""
     raise_refusal(reply)
@@ -155,16 +160,16 @@ def _proof(key: str, side: bytes, challenge: bytes, nonce: bytes) -> bytes:
     return hmac.digest(key.encode(), signed, "sha256") if key else b""
 
 
-def _read_hello(hello: bytes) -> tuple[list[str], list[bytes], bytes, tuple[str, str]]:
+def _read_hello(hello: bytes) -> tuple[list[str], list[bytes], bytes, tuple[str, str], bytes]:
     """Parse DYNO HELLO. Extra fields are ignored, because later releases may append some."""
     reader = hiredis.Reader()
     reader.feed(hello)
     try:
-        names, proofs, nonce, datacenter, rack, *_ = msgpack.unpackb(reader.gets()[2])
+        names, proofs, nonce, datacenter, rack, *more = msgpack.unpackb(reader.gets()[2])
         texts, blobs = [*names, datacenter, rack], [*proofs, nonce]
     except (ValueError, TypeError, hiredis.ProtocolError):
         raise Refusal("DYNO HELLO cannot be read") from None
     has_lists = isinstance(names, list) and isinstance(proofs, list) and names and proofs
     if not has_lists or {*map(type, texts)} != {str} or {*map(type, blobs)} != {bytes}:
         raise Refusal("DYNO HELLO cannot be read")
-    return names, proofs, nonce, (datacenter, rack)
+    return names, proofs, nonce, (datacenter, rack), more[0] if more and isinstance(more[0], bytes) else b""

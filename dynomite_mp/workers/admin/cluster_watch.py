@@ -22,6 +22,7 @@ from dynomite_mp.metrics.history import History, history_document
 from dynomite_mp.metrics.report import KeyLists, NodeReport, node_id, with_own_shards_only, with_traffic
 from dynomite_mp.metrics.survey import Response, Survey
 from dynomite_mp.node import last_backup
+from dynomite_mp.node.lock import LOCK_NAME
 from dynomite_mp.workers.admin.backup_service import BackupService, has_foreign_keys
 from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Shared
 from dynomite_mp.workers.admin.live_settings import LiveSettings
@@ -69,6 +70,7 @@ class ClusterWatch:
             usage = replace(usage, keys=max(usage.keys - sum(row.address == own_id for row in report.replicas), 0))
         folders = [folder for folder in (data_dir, data_dir / "log", data_dir / "datastore") if folder.is_dir()]
         disk = min(map(shutil.disk_usage, folders), key=lambda one: one.free, default=None)
+        runtime_dir = self._context.runtime_dir
         return replace(
             with_traffic(report, self._source.latencies()),
             wall_ms=self._wall_ms(),
@@ -79,6 +81,7 @@ class ClusterWatch:
             backup_progress=self._backups.progress(),
             last_backup_s=last_backup.read(data_dir),
             keys=keys,
+            deleted_runtime_dir="" if (runtime_dir / LOCK_NAME).exists() else str(runtime_dir),
             settings=tuple(self._shared_settings(usage).items()),
             shortcoming=self.datastore.shortcoming,
             has_foreign_keys=has_foreign_keys(self._source.view, self._source.figures()),

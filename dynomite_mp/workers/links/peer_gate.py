@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynomite_mp.config.values import PeerTls
 from dynomite_mp.enums import SecureServerOption
+from dynomite_mp.membership.instances import Instance, instance_in
 from dynomite_mp.protocol.dnode import introduction
 from dynomite_mp.protocol.dnode.introduction import Claim, Greeting, Refusal
 from dynomite_mp.workers.links.security import HANDSHAKE_S, SECURITY, PeerCertificate
@@ -26,6 +27,7 @@ class PeerGate:
 
     def __init__(self, conn: Any, option: SecureServerOption) -> None:
         self.conn = conn
+        self.caller = Instance()
         self._option = option
         self._opened_s = time.monotonic()
         self._challenge: bytes | None = None  # None: there was no PING yet
@@ -92,8 +94,11 @@ class PeerGate:
         try:
             SECURITY.check_transport(self._certificate)
             if introduction.is_hello(payload):
-                profile = SECURITY.profile() if SECURITY.profile else b""
-                claim, reply = SECURITY.identity.welcome(payload, self._challenge or self._no_challenge(), profile)
+                challenge = self._challenge or self._no_challenge()
+                SECURITY.identity.welcome(payload, challenge)  # only a node of this cluster may cause a verdict
+                self.caller = instance_in(introduction.instance_of(payload))
+                profile = SECURITY.profile(self.caller) if SECURITY.profile else b""
+                claim, reply = SECURITY.identity.welcome(payload, challenge, profile)
             SECURITY.identity.check(claim)
             if not is_encrypted and self._certificate is None and self._needs_cipher(claim, is_same_dc):
                 raise Refusal(NEEDS_CIPHER, "plain_text")

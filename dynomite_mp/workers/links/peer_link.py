@@ -30,6 +30,7 @@ from dynomite_mp.config.values import Address, PeerTls
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import REFUSED, LagRow, PeerRow, shortened
 from dynomite_mp.ipc.counters import SlabWriter
+from dynomite_mp.membership.instances import Instance, Verdict, instance_in, next_verdict
 from dynomite_mp.membership.places import contradiction
 from dynomite_mp.membership.profiles import Profile, database_conflict, difference, is_name, other_member, profile_in
 from dynomite_mp.membership.topology import Node
@@ -80,8 +81,7 @@ class PeerLink:
         key: NodeKey | None,
         on_change: Callable[["PeerLink"], None],
     ) -> None:
-        self._path = path
-        self._loop = loop
+        self._path, self._loop = path, loop
         self._bind_host = bind_host
         self._key = key
         self._on_change = on_change
@@ -90,21 +90,22 @@ class PeerLink:
         self._is_opening = False
         self._asked_s = 0.0
         self._is_answered = False  # the TCP connection is established, but the node may be busy
-        self._is_closed = False
-        self.is_resting = False
+        self._is_closed = self.is_resting = False
         self.same_dc = same_dc
         self.node = node
         self.index = index
         self.place = place
         self.conn: PeerOutConn | None = None
-        self.is_up = False
-        self.is_ours = False
+        self.is_up = self.is_ours = False
         self.knows_places = False  # membership.places
         self.is_older = False  # at the last connection, the node supported neither transactions nor databases
         self._told_place = ""
         self.is_for_member = True  # not for a node that waits to be added; a plan compares its settings
         self.profile: Profile | None = None  # the last one that the wanted member has told
         self.on_profile: Callable[[], None] = lambda: None
+        self.instance = Instance()  # that has answered on this connection
+        self.verdict: Verdict | None = None  # of that node on this one
+        self.duplicates: set[int] = set()  # the run ids of other instances that were running when `instance` answered
         self.times_up = 0
         self.last_error = ""
         self.lost_by_error = False
@@ -271,14 +272,18 @@ class PeerLink:
 
     def _check_profile(self, profile: Profile | None) -> None:
         """Raise Refusal. The next attempt resolves the node's name again."""
+        self.instance, self.duplicates = instance_in(profile.instance if profile else b""), set()
         if not self.is_for_member:
             return
         if profile is not None and (why := other_member(self.node, profile)):
             raise Refusal(why)
         self.profile = profile
+        self.verdict = next_verdict(self.verdict, profile.verdict) if profile else None
         self.on_profile()
         if profile is None:
             return
+        if self.verdict in (Verdict.PENDING, Verdict.DUPLICATE):  # this node must not vote or confirm for the member
+            raise Refusal(f"it knows another process as this member, at {profile.member_address}")
         if why := difference(SECURITY.placement, profile) or database_conflict(SECURITY.databases, profile):
             raise Refusal(why)
 
@@ -297,7 +302,7 @@ class PeerLink:
             self._identity.check(self._claim)
             return True
         self._hello = (greeting or Greeting()).challenge, os.urandom(NONCE_BYTES)
-        conn.send_handshake(self._identity.hello(*self._hello))
+        conn.send_handshake(self._identity.hello(*self._hello, SECURITY.instance.packed()))
         return False
 
     def _go_up(self, conn: PeerOutConn) -> None:

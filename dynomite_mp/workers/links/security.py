@@ -18,6 +18,7 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import ClientAuth, PeerTls
 from dynomite_mp.ipc.bulletin import LOCKED_OUT, CertificateRow
 from dynomite_mp.ipc.counters import SlabWriter
+from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.profiles import PLACEMENT, Databases, Placement
 from dynomite_mp.protocol.dnode.introduction import Claim, ClusterIdentity, Refusal
 from dynomite_mp.workers.links import tls_failures
@@ -92,7 +93,8 @@ class LinkSecurity:
         self.databases = Databases()
         self.first_foreign_database = 0
         """The first database that this node serves, and that a peer leaves to other applications; 0: none."""
-        self.profile: Callable[[], bytes] | None = None
+        self.instance = Instance()
+        self.profile: Callable[[Instance], bytes] | None = None
         """Returns what a process that accepts peers tells them about this node."""
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()
         self._slab: SlabWriter | None = None

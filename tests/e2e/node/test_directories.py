@@ -4,23 +4,116 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
+from pathlib import Path
 
 import pytest
 
+from dynomite_mp.config.reading import runtime_name
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.local_cluster.cluster import LocalCluster
 from dynomite_mp.local_cluster.layout import Layout
+from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.workers.cluster_view import read_stored
-from tests.kit.nodes import PEER_PORT, wait_for
+from tests.kit.admin_port import document, get
+from tests.kit.nodes import PEER_PORT, seed_line, wait_for
+from tests.kit.scenarios import moves
+
+PAIRS = [word for number in range(40) for word in (f"key{number}", number)]
+DUPLICATE = "serves no keys, because another process is the member"
+
+
+def write_at(node):
+    wait_for(lambda: node.call("MSET", *PAIRS) == b"OK", 30, f"a write at {node}")
+
+
+def wait_for_finding(node, text):
+    wait_for(lambda: text in str(document(node, "/health/cluster")["findings"]), 30, text, poll_s=0.3)
+
+
+def refuses_keys(node):
+    return all("datastore or identity" in str(node.call("SET", key, "lost")) for key in PAIRS[::2])
+
+
+def cloned(nodes, racks, *, has_map=False, **conf):
+    """Return a stopped member, its running peer, and a stopped clone of the member."""
+    member, peer = made = nodes.cluster({"dc1": racks}, **conf)
+    for node in made:
+        node.start(wait=False)
+    for node in made:
+        node.wait_ready(60)
+    wait_for(lambda: write_at(member) or read_stored(member.directory / "data").pinned, 30, "the stored tokens")
+    if has_map:
+        moves.change(member, add=moves.start_waiting(nodes, member, [("dc1", "r3")]))
+    member.stop()
+    clone = nodes.make()
+    clone.conf = member.conf | clone.conf
+    shutil.copytree(member.directory / "data", clone.directory / "data")
+    return member, peer, clone
+
+
+def test_a_clone_serves_no_keys_until_the_peers_use_it_as_the_member(nodes):
+    member, peer, clone = cloned(nodes, {"r1": 2}, io_workers=2)
+    member.start()
+    write_at(peer)
+    clone.start()
+    wait_for_finding(clone, DUPLICATE)
+    assert refuses_keys(clone)
+    assert get(clone, "/health/ready")[0] == 503
+    write_at(member)
+    member.stop()
+    assert refuses_keys(clone)
+    peer.conf["dyn_seeds"] = [seed_line(clone)]
+    peer.restart()
+    write_at(clone)
+    assert DUPLICATE not in member.log() + peer.log()
+
+
+@pytest.mark.parametrize(("last_address", "has_map"), [("", False), ("0.0.0.0:8101", True)], ids=["old", "wildcard"])
+def test_a_clone_that_starts_first_gives_way_to_the_member(nodes, last_address, has_map):
+    member, peer, clone = cloned(nodes, {"r1": 1, "r2": 1}, has_map=has_map, write_consistency="DC_QUORUM")
+    NodeIdentity.next(clone.directory / "data", last_address)
+    clone.conf["join"] = peer.conf["dyn_listen"]
+    del clone.conf["tokens"], clone.conf["dyn_seeds"]
+    clone.start().logged("is connected", 30)
+    member.start()
+    clone.logged(DUPLICATE, 30)
+    assert refuses_keys(clone)
+    write_at(member)
+    assert DUPLICATE not in member.log() + peer.log()
+
+
+def test_the_default_runtime_dir_of_earlier_releases_leads_to_the_datastore(nodes):
+    with tempfile.TemporaryDirectory(dir="/tmp") as session:
+        node = nodes.make(runtime_dir=None, environ={"XDG_RUNTIME_DIR": session, "RUNTIME_DIRECTORY": ""})
+        node.runtime_dir = Path(session, "dynomite-mp", runtime_name(PEER_PORT, node.directory / "data"))
+        (node.runtime_dir / "spill").mkdir(parents=True)  # left by an earlier release
+        write_at(node.start())
+        with node.store() as store:
+            assert store.call("GET", "key1") == b"1"
+        node.runtime_dir = node.runtime_dir.resolve()
+    assert (node.runtime_dir / "datastore.sock").exists()
+
+
+def test_commands_find_a_node_that_has_another_default_runtime_dir(nodes):
+    with tempfile.TemporaryDirectory(dir="/tmp") as other:
+        node = nodes.start(runtime_dir=None, environ={"RUNTIME_DIRECTORY": other})
+        assert node.command("reload", "--conf", str(node.conf_path)).returncode == 0
+        node.stop()
+
+
+def test_health_names_a_deleted_runtime_dir(node):
+    assert "runtime_dir" not in str(document(node, "/health/cluster")["findings"])
+    shutil.rmtree(node.runtime_dir)
+    wait_for_finding(node, f"runtime_dir {node.runtime_dir} has been deleted")
 
 
 def test_a_new_node_refuses_a_copy_of_a_members_data_dir(nodes):
     member, _ = made = nodes.cluster({"dc1": {"r1": 2}})
     for node in made:
         node.start()
-    pairs = [word for number in range(40) for word in (f"key{number}", number)]
-    wait_for(lambda: member.call("MSET", *pairs) == b"OK", 30, "a write")
+    write_at(member)
     wait_for(lambda: read_stored(member.directory / "data").pinned, 30, "the stored tokens")
     member.stop()
     clone = nodes.make()

@@ -10,6 +10,7 @@ from typing import Final
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.replication.moves.pinning import would_hide_keys
@@ -50,6 +51,7 @@ WRITES: Final = "client_write_requests"
 CONFIRMED_S, ALONE_S = 3.0, 60.0  # for so long its nodes must not have changed before it pins them
 DIALLED_S: Final = ANSWER_S + MEMBER_BACKOFF_MS / 1000  # in this time, every running member tries to connect
 MAP_S, POLL_S = 2.0, 0.01  # the longest time from such a connection to the map
+VERDICT_S: Final = 2.0  # the longest wait at a start for a peer that accepts connections and does not answer
 OTHERS_SHARE: Final = 0.1  # fewer may be left by scripts that write keys which they do not name
 
 Follow = Callable[[], None]
@@ -86,6 +88,7 @@ class WorkerMoves:
         self._path = path
         self._views = views
         self._context = context
+        SECURITY.instance = Instance(context.run_id, context.node_id)
         self._placement = PlacementWatch(self._has_keys, self._has_used_datastore, self._follow_placement)
         self._began_s = time.monotonic()
         self._identifying: asyncio.Task[None] | None = None
@@ -152,9 +155,16 @@ class WorkerMoves:
         if self._context.config.datastore is not None and (found := await identify(self._context, self._path)):
             self._placement.note_datastore(*found)
 
+    async def _await_verdict(self) -> None:
+        """Return when a peer has accepted or refused this node, or none answers. A used data_dir may be a copy."""
+        end_s = time.monotonic() + VERDICT_S
+        while self._context.node_boot > 1 and self._placement.awaits_verdict and time.monotonic() < end_s:
+            await asyncio.sleep(POLL_S)
+
     async def await_members(self) -> None:
-        """Return when a node that knows no other node may serve. It may have replaced a member whose file names no
+        """Return when the node may serve. One that knows no other node may have replaced a member whose file names no
         peer. The other members then connect to it, and tell it the map. Only the first io worker sees them."""
+        await self._await_verdict()
         context, stored = self._context, self._stored()
         is_alone = self._views.is_member and len(list(self._views.view.topology.nodes())) == 1
         if not is_alone or stored.map or stored.pinned or context.boot > 1 or self._obstacle is None:
@@ -169,7 +179,8 @@ class WorkerMoves:
     def _suspend_log(self) -> None:
         """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones."""
         has_other_hashing = self._keeper is not None and self._keeper.has_other_hashing
-        self._logs.suspend(self.shares_datastore or self._check.is_pending or has_other_hashing)
+        may_share = self.shares_datastore or self._check.is_pending or self._placement.is_duplicate
+        self._logs.suspend(may_share or has_other_hashing)
 
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
@@ -191,6 +202,7 @@ class WorkerMoves:
             self.identify_datastore()
 
     def on_link(self, link: PeerLink) -> None:
+        self._placement.on_link(link)
         self._refresh_profile()
         if self._keeper is not None:
             self._keeper.service.on_link(link)

@@ -1,8 +1,10 @@
 """Tells other nodes this node's profile, and finds out from theirs whether it would put keys in the wrong place."""
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
+from dynomite_mp.membership.instances import Instance, Verdict, is_duplicate, verdict_on
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.profiles import (
     Profile,
@@ -14,6 +16,9 @@ from dynomite_mp.membership.profiles import (
     outvoted_on_databases,
 )
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.dnode.questions import about_state
+from dynomite_mp.replication.log.shards import member_of
+from dynomite_mp.workers.links.peer_gate import PeerGate
 from dynomite_mp.workers.links.peer_link import PeerLink
 from dynomite_mp.workers.links.security import SECURITY
 
@@ -29,7 +34,7 @@ class PlacementWatch:
     ) -> None:
         self.objection = ""
         """Why this node must not serve keys."""
-        self.shares_datastore = False
+        self.shares_datastore = self.is_duplicate = False
         self._has_keys, self._has_used, self._on_change = has_keys, has_used, on_change
         self._links: list[PeerLink] = []
         self._datastore = ""
@@ -40,6 +45,13 @@ class PlacementWatch:
     @property
     def has_tried_peers(self) -> bool:
         return all(link.times_up or link.last_error or link.is_resting for link in self._links)
+
+    @property
+    def awaits_verdict(self) -> bool:
+        """Whether no peer has accepted this node yet, and one may still find it to be a duplicate."""
+        if self.objection or any(link.times_up for link in self._links):
+            return False
+        return not self.has_tried_peers or any(link.verdict is Verdict.PENDING for link in self._links)
 
     @property
     def awaits_peer_databases(self) -> bool:
@@ -74,12 +86,31 @@ class PlacementWatch:
         self._address = local.address
         is_sharded = any(len(rack.nodes) > 1 for dc in topology.datacenters for rack in dc.racks)
         told = local.address, place_of(local) if is_member else "", SECURITY.placement, is_sharded
-        SECURITY.profile = lambda: Profile(
-            *told, self._has_keys(), self._datastore, self._has_used(), SECURITY.databases
-        ).packed()
+        member = member_of(local) if is_member else ""
+        SECURITY.instance = SECURITY.instance._replace(member=member, address=local.address)
+        SECURITY.profile = lambda caller: Profile(
+            *told, self._has_keys(), self._datastore, self._has_used(), SECURITY.databases,
+            SECURITY.instance.packed(), *self._verdict_for(caller),
+        ).packed()  # fmt: skip
         for link in self._links:
             link.on_profile = self._judge
         self._judge()
+
+    def on_link(self, link: PeerLink) -> None:
+        """Disconnect other instances of a member that has just been reached. They get a verdict when they reconnect."""
+        if link.index == 0 and link.is_up:
+            for gate in [one for one in SECURITY.links if isinstance(one, PeerGate) and one.conn.fd >= 0]:
+                if _leads_to(link, gate.caller) and _verdict(link, gate.caller) is Verdict.PENDING:
+                    asyncio.get_running_loop().call_soon(gate.conn.close)
+
+    def _verdict_for(self, caller: Instance) -> tuple[Verdict, str]:
+        """Return the verdict, and the address of the member that the caller claims to be."""
+        link = next((one for one in self._links if _leads_to(one, caller)), None)
+        if link is None:
+            return Verdict.UNKNOWN, ""
+        if (verdict := _verdict(link, caller)) is Verdict.PENDING:
+            asyncio.get_running_loop().call_soon(_probe, link, caller)
+        return verdict, link.node.address
 
     def _judge(self) -> None:
         own = SECURITY.placement
@@ -90,7 +121,16 @@ class PlacementWatch:
         has_conflict = any(database_conflict(SECURITY.databases, one) for one in peers)
         SECURITY.first_foreign_database = first_foreign_database(SECURITY.databases, peers)
         objection = ""
-        if other is not None:
+        was_duplicate, self.is_duplicate = self.is_duplicate, is_duplicate([link.verdict for link in self._links])
+        if self.is_duplicate:
+            peer = next(link for link in self._links if link.verdict is Verdict.DUPLICATE)
+            assert peer.profile is not None
+            objection = (
+                f"this node serves no keys, because another process is the member {SECURITY.instance.member}:"
+                f" {peer.node.address} has reached it at {peer.profile.member_address}; if this machine is a clone,"
+                " stop this node, and add it as a new one with an empty data_dir"
+            )
+        elif other is not None:
             objection = (
                 f"this node serves no keys, because it would put them elsewhere than {other.address}:"
                 f" {difference(own, other)}; give all nodes the same setting, and restart this one"
@@ -114,7 +154,28 @@ class PlacementWatch:
                 " this one"
             )
         is_shared = bool(user) or self._cluster is not None
-        if (bool(objection), is_shared) != (bool(self.objection), self.shares_datastore):
+        before = bool(self.objection), self.shares_datastore, was_duplicate
+        if (bool(objection), is_shared, self.is_duplicate) != before:
             self.objection, self.shares_datastore = objection, is_shared
             log.log(logging.ERROR if objection else logging.INFO, "%s", objection or "this node serves keys again")
             self._on_change()
+
+
+def _leads_to(link: PeerLink, caller: Instance) -> bool:
+    """Whether the link is for the caller's member. A cluster map knows a member by its address in all versions."""
+    has_address = bool(link.node.generation) and link.node.address == caller.address
+    return bool(caller.member) and (has_address or member_of(link.node) == caller.member)
+
+
+def _verdict(link: PeerLink, caller: Instance) -> Verdict:
+    if not link.is_up:
+        return Verdict.UNKNOWN
+    return verdict_on(caller, link.instance, has_answered=caller.run_id in link.duplicates)
+
+
+def _probe(link: PeerLink, caller: Instance) -> None:
+    """Find out whether the link's instance still runs. If it hangs, its address may lead to the caller by now."""
+    if link.conn is not None and link.conn.is_silent:
+        link.reset()
+    elif link.is_up:
+        link.ask(about_state(), lambda _reply: link.duplicates.add(caller.run_id))
