@@ -75,14 +75,14 @@ class Environment:
         """A process sends no heartbeat while it copies a value. So before a large one, it tells the other nodes how
         long to wait. A process that ends meanwhile is still noticed at once, by its connections."""
         if size_bytes > LARGE_BYTES:
-            self._announce_silence(size_bytes / COPIED_BYTES_PER_MS)
+            self.announce_silence(size_bytes / COPIED_BYTES_PER_MS)
 
     def note_many(self, commands: int) -> None:
         """The same before many commands. Otherwise one large transaction would depose each leader that gets it."""
         if commands > MANY_COMMANDS:
-            self._announce_silence(commands / COMMANDS_PER_MS)
+            self.announce_silence(commands / COMMANDS_PER_MS)
 
-    def _announce_silence(self, for_ms: float) -> None:
+    def announce_silence(self, for_ms: float) -> None:
         for_ms = max(for_ms, self.busy_until_ms - self.now_ms)
         self.busy_until_ms, frame = self.now_ms + for_ms, frame_of(self.me, [("", Busy(for_ms))])
         for member, route in self.peers.routes.items():

@@ -47,6 +47,7 @@ from dynomite_mp.replication.log.election import (
     preference,
     verdict,
 )
+from dynomite_mp.replication.log.election_timeout import TimedDisk, election_period_ms
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
@@ -58,6 +59,7 @@ from dynomite_mp.replication.log.shards import Shard, has_generation
 log = logging.getLogger("dynomite_mp.io")
 
 TOUCHED_MOST: Final = 4096
+YIELDED_PERIODS: Final = 2.5
 BUSY_SHARE: Final = 0.6  # of a request's timeout: a datastore that is silent for longer is not merely busy
 HAS_OTHER_LOG: Final = (
     "%s has the log of another cluster. Decide which data stays. Stop the nodes with the other data, and start them "
@@ -73,7 +75,8 @@ AWAITS_EXPIRING_KEYS: Final = (
 class Replica(Jobs):
     def __init__(self, env: Environment, shard: Shard, has_crashed: bool) -> None:
         host, origins_most = env.host, 4 * len(env.peers.all) + 16
-        copy = LocalCopy(shard.name, host.datastore(shard), host.disk(shard), origins_most, has_crashed)
+        self._disk = TimedDisk(env, host.disk(shard))
+        copy = LocalCopy(shard.name, host.datastore(shard), self._disk, origins_most, has_crashed)
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
         self._copier = Copier(env, shard, self.copy, self.source)
@@ -88,7 +91,8 @@ class Replica(Jobs):
         self._leaderless_ms = env.now_ms
         self._may_stand_ms: float | None = None
         self._votes: dict[str, Status] | None = None
-        self._campaign_ends_ms = self._leave_ms = self._can_lead_ms = 0.0
+        self._stood_ms = self._campaign_periods = self._leave_ms = self._can_lead_ms = 0.0
+        self._leaderless_epochs = 0
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = False
@@ -384,14 +388,19 @@ class Replica(Jobs):
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
         """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
         Otherwise two replicas could depose each other in turn."""
-        if epoch > self.copy.ballot.epoch:
-            if voted_for != self._env.me:
-                self._yields_ms = self._env.now_ms + self._env.limits.silence_ms / 2
+        if is_later := epoch > self.copy.ballot.epoch:
+            self._leaderless_epochs += 1
             if not isinstance(self.role, Leader) or self.role.is_elected:
                 self._set_role(None)
             self._votes = None
         self.copy.promise(epoch=epoch, voted_for=voted_for, **changes)
+        if is_later and voted_for != self._env.me:
+            self._yields_ms = self._env.now_ms + YIELDED_PERIODS * self._period_ms
         self._env.has_update = True
+
+    @property
+    def _period_ms(self) -> float:
+        return election_period_ms(self._env.heartbeat_ms, self._disk.sync_ms, self._leaderless_epochs)
 
     # ---- an operator's orders
 
@@ -499,6 +508,8 @@ class Replica(Jobs):
             self._seek_leader({**statuses, me: self.status()})
         if isinstance(self.role, Leader):
             self.role.note_statuses(statuses)
+            if self.role.is_elected and any(status.leader == me != one for one, status in statuses.items()):
+                self._leaderless_epochs = 0
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
             self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
             others = filter(self._env.peers.is_current, self.role.in_sync[1:])
@@ -595,7 +606,7 @@ class Replica(Jobs):
     def _follow(self, leader: str, status: Status) -> None:
         role = self.role
         self._set_leader(leader)
-        self._votes, self._yields_ms = None, 0.0
+        self._votes, self._yields_ms, self._leaderless_epochs = None, 0.0, 0
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
@@ -661,15 +672,15 @@ class Replica(Jobs):
 
     def _seek_leader(self, statuses: dict[str, Status]) -> None:
         me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
-        if self._votes is not None:
-            self._count_votes(statuses[me])
-            return
         voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
         able = [member for member in voters if self._verdict(member, voters)]
+        if self._votes is not None:  # a candidate that can no longer win must soon be free to serve DC_ONE
+            self._count_votes(statuses[me], self._period_ms if me in able else self._env.heartbeat_ms)
+            return
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
             self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
-            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._env.heartbeat_ms):
+            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._period_ms):
                 is_fencing = self._verdict(me, voters) is not Verdict.CLEAN and self.copy.ballot.decision.lost
                 highest = max(status.epoch for status in statuses.values())
                 self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1)
@@ -705,12 +716,12 @@ class Replica(Jobs):
         self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
         self._note_empty_start(own.position)
         self._votes, self._may_stand_ms = {}, None
-        self._campaign_ends_ms = self._env.now_ms + self._env.heartbeat_ms * (2 + self._host.nonce() % 100 / 50)
+        self._stood_ms, self._campaign_periods = self._env.now_ms, 2 + self._host.nonce() % 100 / 50
         for member in self.shard.members:
             if member != self._env.me:
                 self._env.send(member, self.shard.name, VoteRequest(epoch, own.position))
 
-    def _count_votes(self, own: Status) -> None:
+    def _count_votes(self, own: Status, period_ms: float) -> None:
         assert self._votes is not None
         me, epoch = self._env.me, self.copy.ballot.epoch
         if outcome := self._verdict(me, {**self._votes, me: own}):
@@ -737,7 +748,7 @@ class Replica(Jobs):
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             leader.is_unclean = outcome is Verdict.UNCLEAN
             self._set_leader(me)
-        elif self._env.now_ms > self._campaign_ends_ms:
+        elif self._env.now_ms > self._stood_ms + self._campaign_periods * period_ms:
             self._votes = None
 
     def _has_lost_all(self, own: Status) -> bool:

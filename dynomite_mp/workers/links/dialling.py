@@ -6,6 +6,7 @@ This module neither waits for a connection nor reconnects. EPOLLOUT tells a `Tar
 import asyncio
 import logging
 import socket
+import struct
 from typing import Any, Final
 
 from dynomite_mp.config.values import Address
@@ -15,6 +16,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 USER_TIMEOUT_MS: Final = 2000
 TCPI_RETRANSMITS: Final = 2  # offset in struct tcp_info of the number of consecutive retransmissions
+TCPI_LAST_DATA: Final = struct.Struct("=44xI4xI")  # the milliseconds since data was last sent, and last received
 
 
 async def dial(loop: asyncio.AbstractEventLoop, address: Address, bind_host: str = "") -> socket.socket:
@@ -54,6 +56,16 @@ def _bind(sock: socket.socket, host: str) -> None:
         sock.bind((host, 0))
     except OSError as failure:
         log.debug("cannot bind to %s: %s", host, failure)
+
+
+def idle_s(fd: int) -> float:
+    """Return for how long no data has been sent or received on this TCP socket."""
+    sock = socket.socket(fileno=fd)
+    try:
+        found = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCPI_LAST_DATA.size)
+        return int(min(TCPI_LAST_DATA.unpack(found))) / 1000
+    finally:
+        sock.detach()
 
 
 def is_stuck(fd: int) -> bool:

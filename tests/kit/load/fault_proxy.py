@@ -6,6 +6,7 @@ with FaultProxy((host, port)) as proxy:        # runs on a thread of its own
     proxy.stalled = True                       # nothing passes, nothing is closed
     proxy.flip_reply_byte(after_bytes=1000)    # once: one wrong byte in what the client receives
     proxy.drop_reply_bytes(count=5)            # once: bytes that never arrive
+    proxy.abandon()                            # the open connections drop all data, and new ones work
     proxy.cut()                                # reset all connections
 """
 
@@ -37,6 +38,7 @@ class FaultProxy:
         self._mutate: Callable[[bytes], bytes] | None = None
         self._mutate_at = 0
         self._writers: set[asyncio.StreamWriter] = set()
+        self._abandoned: set[asyncio.StreamWriter] = set()
         self._loop = asyncio.new_event_loop()
         self._ready = threading.Event()
         self._thread = threading.Thread(target=self._run, name="fault proxy", daemon=True)
@@ -56,6 +58,10 @@ class FaultProxy:
     def _arm(self, after_bytes: int, change: Callable[[bytes], bytes]) -> None:
         self._mutate_at = self.reply_bytes + after_bytes
         self._mutate = change
+
+    def abandon(self) -> None:
+        """Drop all further data of the open connections, without closing them."""
+        self._abandoned = self._writers.copy()
 
     def cut(self) -> None:
         """Reset every connection there is now."""
@@ -81,6 +87,8 @@ class FaultProxy:
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, replies: bool) -> None:
         with contextlib.suppress(OSError):
             while data := await reader.read(CHUNK_BYTES):
+                if writer in self._abandoned:
+                    continue
                 while self.stalled:
                     await asyncio.sleep(0.01)
                 if self.delay_s:

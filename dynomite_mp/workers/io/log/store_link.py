@@ -1,4 +1,9 @@
-"""One replica's connection to the datastore, made again after every loss."""
+"""One replica's connection to the datastore, made again after every loss.
+
+An exchange has no timeout, because a script or a large value may take any time. But TCP does not report a connection
+that a proxy or a failed machine has dropped after it acknowledged the request. So a connection also counts as lost if
+it stays silent while the datastore answers on a new one.
+"""
 
 import asyncio
 import logging
@@ -21,6 +26,10 @@ log = logging.getLogger("dynomite_mp.io")
 AGAIN_S: Final = 0.05
 LISTING_S: Final = 0.002  # an empty page of keys is delayed, so that its reader does not spin
 STEADY_S: Final = 1.0  # a connection that has lasted so long is made anew at once
+WATCH_S: Final = 1.0
+SILENT_S: Final = 3.0  # before a second connection is tried
+PROBE_S: Final = 2.0
+LIMITS_UNTIL_RESET: Final = 100
 
 
 class StoreLink:
@@ -49,6 +58,7 @@ class StoreLink:
         self._connecting: asyncio.Task[None] | None = None
         self._listings = KeyListings(store, dialect)
         self._page: asyncio.TimerHandle | None = None
+        self._watching = None if store.address.path else self._loop.create_task(self._watch())
         self._start()
 
     def exchange(self, exchange: Exchange) -> None:
@@ -74,6 +84,8 @@ class StoreLink:
 
     def close(self) -> None:
         self._is_closed = True
+        if self._watching is not None:
+            self._watching.cancel()
         self._end_listings()
         if self.conn is not None:
             self.conn.close()
@@ -103,6 +115,36 @@ class StoreLink:
             return
         self.conn = ExchangeConn(self._path, self)
         self.conn.open(sock, SECURITY.to_datastore())
+
+    async def _watch(self) -> None:
+        """The limit doubles each time, because a datastore with threads also answers during a slow command."""
+        limit_s, closed_s = SILENT_S, 0.0
+        while True:
+            await asyncio.sleep(WATCH_S)
+            if self._loop.time() > closed_s + LIMITS_UNTIL_RESET * limit_s:
+                limit_s = SILENT_S
+            if self._silent_s() > limit_s and await self._answers_anew():
+                await asyncio.sleep(WATCH_S)  # the reply may have been sent just before that answer
+                if self.conn is not None and self._silent_s() > limit_s + WATCH_S:
+                    log.warning("the datastore answers only on new connections, so the log connects again")
+                    limit_s, closed_s = 2 * limit_s, self._loop.time()
+                    self.conn.close()
+
+    def _silent_s(self) -> float:
+        """Return for how long a reply has been due without any data in either direction."""
+        if self.conn is None or not (waited_ns := self.conn.unanswered()[1]):
+            return 0.0
+        return min(waited_ns / 1e9, dialling.idle_s(self.conn.fd))
+
+    async def _answers_anew(self) -> bool:
+        answered = asyncio.Event()
+        probe = StoreLink(self._path, self._store, self._dialect, lambda _is_up: answered.set(), lambda _replies: None)
+        try:
+            return await asyncio.wait_for(answered.wait(), PROBE_S)
+        except TimeoutError:
+            return False
+        finally:
+            probe.close()
 
     # ---- called by ExchangeConn
 
