@@ -100,8 +100,9 @@ def test_blocked_clients_are_served_in_order(cluster):
     ],
     ids=["alone", "transaction", "script"],
 )
-def test_a_producer_at_the_leader_sees_its_job_taken(cluster, push):
-    node = cluster.leader_of(b"k")
+@AT_EACH_ROLE
+def test_a_producer_sees_its_job_taken(cluster, push, place):
+    node = leader_first(cluster)[place]
     with node.connect(30) as consumer, node.connect(30) as producer:
         for number in range(40):
             block(consumer, node, "BLPOP", "jobs", 0)
@@ -111,6 +112,20 @@ def test_a_producer_at_the_leader_sees_its_job_taken(cluster, push):
                 many(producer, push)
                 assert producer.call("LLEN", "jobs") == 0
             assert consumer.reply() == [b"jobs", b"x"]
+
+
+def test_a_producer_sees_its_job_moved_while_its_replica_is_behind(cluster):
+    node = leader_first(cluster)[1]
+    with node.connect(30) as first, node.connect(30) as second, node.connect(30) as producer:
+        block(first, node, "BLMOVE", "a", "b", "LEFT", "LEFT", 0)
+        block(second, node, "BLMOVE", "b", "c", "LEFT", "LEFT", 0)
+        stored(node, "CLIENT", "PAUSE", 30_000, "WRITE")
+        try:
+            assert producer.call("LPUSH", "a", "x") == 1
+            assert [producer.call("LLEN", key) for key in "cba"] == [1, 0, 0]
+        finally:
+            stored(node, "CLIENT", "UNPAUSE")
+        assert [first.reply(), second.reply()] == [b"x", b"x"]
 
 
 @AT_EACH_ROLE
@@ -247,3 +262,14 @@ def test_a_set_at_one_busy_node_undoes_no_later_write_at_another(cluster, words,
         assert first.call("WAIT", 2, 30_000) == 2
     found = {stored(leader, *asked, f"k{number}") for number in range(100)}
     assert found == {b"6" if words == ("INCR",) else 2**42}
+
+
+def test_the_slow_log_of_three_datastores_keeps_the_length_of_one(cluster):
+    try:
+        for node in cluster.nodes:
+            stored(node, "CONFIG", "SET", "slowlog-max-len", 1, "slowlog-log-slower-than", 1000)
+            stored(node, "EVAL", "for _ = 1, 5e6 do end", 0, node.host)
+        assert cluster.nodes[0].call("SLOWLOG", "LEN") == len(cluster.nodes[0].call("SLOWLOG", "GET")) == 1
+    finally:
+        for node in cluster.nodes:
+            stored(node, "CONFIG", "SET", "slowlog-max-len", 128, "slowlog-log-slower-than", 10_000)

@@ -151,13 +151,18 @@ class BlockedClients:
 
     def woken(self, writer: object, names: Sequence[bytes]) -> None:
         """`writer` is a client's connection, or the Asker of a task that writes for a client."""
-        conversations, chain = self._context.conversations, [name for name in names if self._served_line(name)]
-        if not chain:
+        conversations, names = self._context.conversations, [name for name in names if name in self._lines]
+        if not names:
             return
         session = writer.asking if isinstance(writer, Asker) else None
         if isinstance(writer, ClientConn):
             session = conversations.session_of(writer)
         if session is None or session.conn is None or session.is_blocked:
+            return
+        if session.id not in self._served:  # an attempt that finds nothing must not cause further attempts
+            for name in names:
+                self._note_write(name)
+        if not (chain := [name for name in names if self._served_line(name)]):
             return
         for one in chain:
             for waiter in itertools.islice(self._lines[one].waiters, 1):
@@ -166,6 +171,12 @@ class BlockedClients:
                     chain.append(target)
         session.has_woken = tuple(chain)
         conversations.follow(session.conn)
+
+    def _note_write(self, name: bytes) -> None:
+        """A write of the key has its reply. That replaces the notification, which a replica that lags sends later."""
+        line, service = self._lines.get(name), self._context.conversations.log
+        if line and not (line.has_changed or line.turns) and service and service.may_report_late(name):
+            self._stir(name, has_changed=True)
 
     def would_overtake(self, session: Session, row: Command) -> bool:
         """Return whether this read must wait for the blocked clients that the session's last write woke.
@@ -397,6 +408,8 @@ class BlockedClients:
             if waiter.instead is not None:
                 waiter.end(waiter.instead)
             return False
+        if waiter.form.is_move:
+            self._note_write(named(waiter.session.database, waiter.form.after[0]))
         waiter.end(found if of_any or is_error(found) else waiter.form.answer(key, found))
         return True
 

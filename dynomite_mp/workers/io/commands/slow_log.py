@@ -11,6 +11,7 @@ Invariant: the node's entries are older than the datastore's, because the datast
 logging.
 """
 
+import asyncio
 import itertools
 import math
 import time
@@ -198,7 +199,8 @@ class SlowLog:
         return of_datastore + list(map(_parsed, found[count:] if with_own else ()))
 
     async def _of_datacenter(self) -> list[slow_entries.Logged]:
-        return await self._datacenter.entries(await self._read_datastore(with_own=True))
+        _, own = await asyncio.gather(self._read_length(), self._read_datastore(with_own=True))
+        return (await self._datacenter.entries(own))[: self._entries.maxlen]
 
     async def _get(self, session: Session, words: list[bytes]) -> bytes:
         reply = await self._context.ask_datastore(session, *words)

@@ -337,6 +337,13 @@ class LogService(LogHost):
             (others if replica is None else owned.setdefault(replica, [])).append(key)
         return owned, others
 
+    def may_report_late(self, key: bytes) -> bool:
+        """Whether this node has a replica of the key, but `tell_written` may lack a write that has its reply."""
+        return any(
+            key not in self.wanted_keys or self._me not in self.node.coordinators[self._indexes[one.shard.name]].in_sync
+            for one in self._by_replica([key])[0]
+        )
+
     def rows(self) -> tuple[ReplicaRow, ...]:
         self._note_name()
         evicts = any(replica.copy.datastore.evicts for replica in self.node.replicas.values())
