@@ -28,9 +28,9 @@ def mark_of(server_info: bytes) -> int:
     return RESTART + 1 + zlib.crc32(b"".join(PROCESS.findall(server_info))) % ((1 << MARK_BITS) - RESTART - 1)
 
 
-def cursor_of(word: bytes) -> int | None:
-    """Parse a client's cursor. Return None if it is invalid."""
-    return int(word) if word.isdigit() and len(word) <= CURSOR_DIGITS else None
+def cursor_of(word: bytes) -> int:
+    """Parse a client's cursor. Any other word counts as 0, so that the datastore judges it: versions differ."""
+    return int(word) if word.isdigit() and len(word) <= CURSOR_DIGITS else 0
 
 
 def is_last_page(reply: bytes) -> bool:

@@ -316,7 +316,7 @@ class ClusterScan:
 
     async def _page(self, scope: Scope, options: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
         if not options[0].isdigit():
-            raise Refused("ERR invalid cursor")
+            raise Refused(WIRE_ERRORS["invalid_cursor"].text[1:])
         after, keys = await self._page_at(scope, int(options[0]), options[1:])
         return b"%d" % after, keys
 

@@ -273,3 +273,11 @@ def test_the_slow_log_of_three_datastores_keeps_the_length_of_one(cluster):
     finally:
         for node in cluster.nodes:
             stored(node, "CONFIG", "SET", "slowlog-max-len", 128, "slowlog-log-slower-than", 10_000)
+
+
+@pytest.mark.parametrize("cursor", ["", "+0", "x", "9" * 30])
+def test_a_cursor_that_no_node_has_given_gets_the_reply_of_one_server(cluster, cursor):
+    scan = ("HSCAN", "h", cursor)
+    asked = [("HSET", "h", "f", "v"), scan, ("MULTI",), scan, ("DEL", "h"), ("EXEC",)]
+    with BareStore() as store, Resp(store.host, store.port) as bare, cluster.nodes[0].connect(30) as client:
+        assert repr(many(client, asked)) == repr(many(bare, asked))

@@ -28,7 +28,7 @@ from tests.kit.load.disk_store import giving_datastore, workbench
 from tests.kit.load.dual_run import RawDriver
 from tests.kit.load.replies import Frame, Rule, same
 from tests.kit.load.wide_rows import LIBRARY, WIDE_ROWS, WRITING_SCRIPTS
-from tests.kit.nodes import STORE_PORT, Node, Resp, wait_for
+from tests.kit.nodes import STORE_PORT, Node, Resp
 from tests.kit.scenarios.all_commands import DOCUMENTED, NOT_QUEUED, is_comparable, plain
 
 PATIENT = {"peer_silence_ms": 5000, "timeout": 30_000}
@@ -53,7 +53,7 @@ class Pipelines:
     def __init__(self, seed: int, known: set[bytes], *, is_on_disk: bool = False) -> None:
         rows = [row for row in (*WIDE_ROWS, *NEWER_ROWS) if row.group != "tools" and row.name.lower().encode() in known]
         rows += [Row("any", "KEYS", "*", Rule.UNORDERED, 1, True), Row("any", "PUBLISH", "field value", fixed=True)]
-        self._mix = mix = CommandMix(seed, b"", ALL_GROUPS, more=rows)
+        self._mix = mix = CommandMix(seed, b"k:", ALL_GROUPS, more=rows)  # is_comparable looks for ":hll:"
         self.rng = rng = mix.rng
         mix.words |= {
             "wait": lambda: rng.choice((b"0.001", b"0.001", b"-1", b"x")),
@@ -248,7 +248,7 @@ class Run:
     @contextlib.contextmanager
     def _clients(self, node: Node, protocol: int) -> Iterator[list[RawDriver]]:
         """Yield a client of the node, which has every earlier write, and one of the server."""
-        wait_for(lambda: Cluster(self._running).replica_problems() == [], 30, "equal replicas", poll_s=0.1)
+        Cluster(self._running).wait_equal()
         with contextlib.ExitStack() as stack:
             addresses = target(node), (self._bare.host, self._bare.port)
             drivers = (RawDriver(address, protocol, random.Random(0)) for address in addresses)

@@ -7,7 +7,7 @@ one datastore and returns cursors that name it (protocol.redis.element_cursors).
 
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.element_cursors import ELEMENT_SCANS, cursor_of, is_last_page, mark_of
-from dynomite_mp.protocol.redis.replies import error_line, is_error
+from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
@@ -21,8 +21,7 @@ class ElementScans:
     def _scan(self, session: Session, words: list[bytes]) -> Verdict:
         if not self._context.marks_cursors:
             return None
-        cursor = cursor_of(words[2])
-        return error_line("invalid_cursor") if cursor is None else Later(self._page(session, words, cursor))
+        return Later(self._page(session, words, cursor_of(words[2])))
 
     async def _page(self, session: Session, words: list[bytes], cursor: int) -> bytes:
         context, name = self._context, named(session.database, words[1])
