@@ -207,6 +207,11 @@ class Slab:
     def processes(self) -> list[ProcessValues]:
         return [self.process(i) for i in range(self.process_count)]
 
+    def total(self, cell: str) -> int:
+        """Return the sum of one cell over all processes."""
+        place = layout.PROCESS_HEADER_WORDS + self._cell_names.index(cell)
+        return sum(self._words[self._process_word(process) + place] for process in range(self.process_count))
+
     def totals(self) -> dict[str, int]:
         """Every counter of the node, groups and processes merged, and each group's cell by its own name too."""
         rows = (self._cells(self._process_word(process)) for process in range(self.process_count))

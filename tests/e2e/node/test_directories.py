@@ -43,7 +43,8 @@ def cloned(nodes, racks, *, has_map=False, **conf):
         node.start(wait=False)
     for node in made:
         node.wait_ready(60)
-    wait_for(lambda: write_at(member) or read_stored(member.directory / "data").pinned, 30, "the stored tokens")
+    write_at(member)
+    wait_for(lambda: read_stored(member.directory / "data").pinned, 30, "the stored tokens")
     if has_map:
         moves.change(member, add=moves.start_waiting(nodes, member, [("dc1", "r3")]))
     member.stop()

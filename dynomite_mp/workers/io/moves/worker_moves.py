@@ -10,6 +10,7 @@ from typing import Final
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import SeedProvider
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
@@ -254,6 +255,7 @@ class MapKeeper:
         self.may_claim = True  # false until the node knows that the datastore is no other node's
         self._local_key: bytes | None = None  # one that a change of the settings has hidden; None: not searched yet
         self._changed_s = time.monotonic()
+        self._slab = Slab.open(context.slab_name)  # any io worker may take the first write
         self._writes = 0  # the count of write requests when the node was last found empty
         # At its first start, or with a new `servers`, a node can have been put in front of a filled datastore.
         has_moved = self._mover.store.stored.datastore_address not in ("", datastore_address_of(context.config))
@@ -335,7 +337,7 @@ class MapKeeper:
         if not mover.is_member or self.service.refuses or not self.may_claim:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
-        has_new_writes = self._context.port.slab.get(WRITES) > self._writes
+        has_new_writes = self._slab.total(WRITES) > self._writes
         # A start with the wrong data_store or `servers` must not claim the keys, so only a write changes them.
         data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
         config = self._context.config
@@ -362,7 +364,7 @@ class MapKeeper:
         self._set_refusal()
 
     async def _inspect(self, may_unpin: bool) -> None:
-        writes = self._context.port.slab.get(WRITES)
+        writes = self._slab.total(WRITES)
         contents, mover = await self.orders.contents(), self._mover
         self._is_inspecting = False
         if contents is None or mover.store.stored.map is not None:
@@ -374,7 +376,7 @@ class MapKeeper:
             keeps_strays = self._context.config.stray_script_keys
             self._has_others_keys = others > OTHERS_SHARE * len(contents.sample) and not keeps_strays
             self._is_unchecked = self._has_others_keys  # it serves once the datastore has been emptied
-        elif not contents.sample and writes == self._context.port.slab.get(WRITES):
+        elif not contents.sample and writes == self._slab.total(WRITES):
             log.info("this node has no keys, so it takes the new tokens")
             self._writes = writes
             mover.store.save(replace(mover.store.stored, pinned=(), id="", hashing=""))
