@@ -2,8 +2,11 @@
 
 Followers get whole items (see writes). If a request does not contain the resulting item, as with incr and append, the
 leader reads the item right behind it in the same pipeline. Only the log writes the shard's keys, so nothing comes
-between the two. The reply of an ma with N does not say whether it has created the item, so the leader also looks for
-the item right before it.
+between the two. The reply of an ma with N, or of an mg with N and R, does not say whether it has created the item, so
+the leader also looks for the item right before it.
+
+memcached ignores the T of an ma while an unsent reply refers to the item. So such an ma starts a new pipeline if the
+current one has used its key.
 
 Replicas evict separately, so a write that fails is logged too:
 
@@ -38,7 +41,7 @@ from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, OVERWRITE, 
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
-from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_probe
+from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek, put
 from dynomite_mp.protocol.redis.replies import error_line
@@ -57,6 +60,8 @@ NOT_STORED: Final = (b"NOT_STORED", b"NS")
 OK: Final = b"OK\r\n"
 UNKNOWN_PER_ITEM: Final = 8
 """So many items of unknown size count as one of the largest size. With fewer, small items need more transactions."""
+NO_SUCH_ID: Final = b"C18446744073709551615"
+"""An md with this flag only says whether the item exists. An mg would hold the item, and take its recache flag."""
 OFFERED_AT_ONCE, OFFERED_BYTES = 16, 4 << 20
 
 
@@ -129,21 +134,14 @@ class MemcacheExecutor:
         is_last: bool,
     ) -> Job[None]:
         """Run works among which there is no flush."""
-        commands, now_ms = [], clock_ms()
         refused: list[tuple[Work, bytes]] = []
-        for step in (step for work in works for step in work.plan):
-            text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
-            if _may_create_counter(step.words):
-                commands.append(text_of(peek(step.words[1], with_value=False)))
-            commands.append(self._ids.asked(text) if step.words[0] in HAVE_IDS else text)
-            if step.words[0] in PROBED:
-                commands.append(text_of(peek(step.words[1])))
-        replies = iter((yield from self._transactions.write(commands, record, is_last=is_last)))
+        steps = [step for work in works for step in work.plan]
+        replies = iter((yield from self._send(steps, record, clock_ms(), is_last=is_last)))
         now_ms = clock_ms()
         for work in works:
             writes: list[Write] = []
             for step in work.plan:
-                is_new = _may_create_counter(step.words) and next(replies).startswith(b"EN")
+                is_new = _hides_creation(step.words) and next(replies).startswith(b"NF")
                 reply = next(replies)
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
@@ -165,6 +163,25 @@ class MemcacheExecutor:
             work.writes = writes
         if refused:
             yield from self._offer_items(refused, executed, now_ms)
+
+    def _send(self, steps: Sequence[Step], record: bytes | None, now_ms: int, *, is_last: bool) -> Job[list[bytes]]:
+        """Execute the steps with their probes, and return all replies."""
+        commands: list[bytes] = []
+        replies: list[bytes] = []
+        used: set[bytes] = set()
+        for step in steps:
+            words = step.words
+            if words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T"):
+                replies += yield from self._transactions.write(commands, record, is_last=False)
+                commands, used, record = [], set(), None
+            used.update(keys_in(words))
+            text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
+            if _hides_creation(words):
+                commands.append(line_of(b"md", words[1], NO_SUCH_ID))
+            commands.append(self._ids.asked(text) if words[0] in HAVE_IDS else text)
+            if words[0] in PROBED:
+                commands.append(text_of(peek(words[1])))
+        return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
 
     def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
         """Log the items that adds have found. An item that this transaction writes reaches the followers anyway.
@@ -210,8 +227,13 @@ def _is_add(words: Words) -> bool:
     return words[0] == b"mc:add" or (words[0] == b"mc:ms.led" and b"ME" in flags_in(words))
 
 
-def _may_create_counter(words: Words) -> bool:
-    return words[0] == b"mc:ma" and any(flag.startswith(b"N") for flag in flags_in(words))
+def _has_flag(words: Words, letter: bytes) -> bool:
+    return any(flag.startswith(letter) for flag in flags_in(words))
+
+
+def _hides_creation(words: Words) -> bool:
+    """Tell whether the command may create its item without saying so in the reply."""
+    return (words[0] == b"mc:ma" or (words[0] == b"mc:mg.led" and _has_flag(words, b"R"))) and _has_flag(words, b"N")
 
 
 def _writes_of(
@@ -219,7 +241,7 @@ def _writes_of(
 ) -> tuple[list[Write], Sequence[bytes]]:
     """Return the writes of an executed command, and the keys for which it found no item.
 
-    `is_new` says that the command is an ma with N, and that its item was missing.
+    `is_new` says that the leader has looked for the item before the command, and that it was missing.
     """
     words = step.words
     name, key = words[:2]
@@ -243,10 +265,10 @@ def _writes_of(
             return ([(CREATE, 0, (key,), effect, b"", 0)], ()) if item else ([], (key,))
         return _increment(step, kind, effect, item), ()
     is_missing = reply.startswith(MISSES) or (reply.startswith(NOT_STORED) and not is_add)
-    effect = effect_of(words, reply)
+    effect = effect_of_meta_get(words, reply, is_new) if name == b"mc:mg.led" else effect_of(words, reply)
     if not effect or name != b"mc:mg.led":
         return [(kind, 0, (key,), effect, b"", 0)] if effect else [], (key,) if is_missing else ()
-    is_created = any(flag.startswith(b"N") for flag in flags_in(words_in(effect)))
+    is_created = _has_flag(words_in(effect), b"N")
     return [(kind, 0, (key,), effect, HIT, 0)], (key,) if is_created else ()
 
 

@@ -81,13 +81,17 @@ def _meta_deleted(words: Words, reply: bytes) -> bytes:
     return request(b"mc:md.led", words[1], line_of(b"md", words[1], *_kept(flags, b"I", b"T")))
 
 
-def _meta_got(words: Words, reply: bytes) -> bytes:
-    """Replicate an mg's new expiry and recache (W) flag. Followers create an item only if the leader did."""
+def effect_of_meta_get(words: Words, reply: bytes, was_missing: bool | None = None) -> bytes:
+    """Replicate an mg's new expiry and recache (W) flag. Followers create an item only if the leader did.
+
+    With R, the W flag does not prove a creation. Fan-out does not know `was_missing`, and goes by an empty value.
+    """
     if not reply.startswith((b"VA", b"HD")):
         return b""
     flags, said = _flags(words[2]), reply.partition(b"\r\n")[0].split(b" ")
-    is_empty = said[:2] == [b"VA", b"0"] or b"s0" in said
-    is_made = b"W" in said and b"X" not in said and (b"R" not in flags or is_empty)
+    if was_missing is None:
+        was_missing = said[:2] == [b"VA", b"0"] or b"s0" in said
+    is_made = b"W" in said and b"X" not in said and (b"R" not in flags or was_missing)
     if b"W" not in said and b"T" not in flags:
         return b""
     kept = _kept(flags, b"T", b"N" * is_made, b"R" * (b"W" in said))
@@ -105,5 +109,5 @@ EFFECTS: Final[dict[bytes, Callable[[Words, bytes], bytes]]] = {
     b"mc:touch": lambda words, _: request(*words),
     b"mc:ms.led": _meta_stored,
     b"mc:md.led": _meta_deleted,
-    b"mc:mg.led": _meta_got,
+    b"mc:mg.led": effect_of_meta_get,
 }

@@ -290,6 +290,38 @@ def test_an_increment_that_expires_its_item_deletes_it_on_the_other_side(connect
     assert leader.client.get([b"k"]) == other.client.get([b"k"]) == {}
 
 
+@pytest.mark.parametrize("before", [(), (b"incr k 1",), (b"gets other k",), (b"ma k T900", b"append k 0 0 1\r\n0")])
+def test_the_leaders_reads_do_not_make_an_increment_lose_its_expiry(connect, before):
+    leader, follower = connect("-o", "no_lru_maintainer,no_lru_crawler"), connect()
+    leader.client.set(b"k", b"10")
+    follower.apply(leader.execute(*before, b"ma k N900 T500")[1])
+    for replica in (leader, follower):
+        assert 400 < int(replica.client.call(b"mg k t").removeprefix(b"HD t")) < 600
+
+
+def test_the_placeholder_of_an_evicted_item_replaces_the_item_everywhere(connect):
+    leader, follower, other = connect(), connect(), connect()
+    for replica in (follower, other):
+        replica.client.set(b"k", b"old")
+    replies, entry = leader.execute(b"mg k N500 R30")
+    assert replies == [b"HD W\r\n"]
+    follower.apply(entry)
+    executor = other.store.executor()
+    merged = [one for write in entry.operations[0][4] for one in other.store.conflicts().merge(1, write, 0, now_ms())]
+    other.run(executor.run([executor.prepare_writes(merged)], b"record", now_ms))
+    assert [replica.client.call(b"mg k s") for replica in (leader, follower, other)] == [b"HD s0 Z\r\n"] * 3
+
+
+def test_the_recache_of_an_empty_item_makes_no_placeholder(connect):
+    leader, follower = connect(), connect()
+    follower.apply(leader.execute(b"set k 9 500 0\r\n", b"mg k N50 R900 v")[1])
+    assert follower.client.call(b"mg k f") == b"HD f9 Z\r\n"
+
+
+def test_looking_for_a_stale_item_leaves_its_recache_flag_to_the_client(connect):
+    assert connect().execute(SET_5, b"md k I", b"mg k N50 R30")[0][-1] == b"HD X W\r\n"
+
+
 def test_records_of_any_length_take_few_pages_from_the_items(connect):
     replica = connect()
     for length in (int(1.2**power) for power in range(20, 68)):
