@@ -225,11 +225,30 @@ class Replay:
                 by_value.update(change.names)
         self._save(list(by_value.union(name for change in sent for name in change.names)))
         self._checkpoint.add_imported(overwritten)
-        self._copy(by_value | self._send(sent))
+        self._copy(by_value | self._send(self._with_entries_read(sent)))
         for name in list(itertools.takewhile(lambda name: self._copied[name] <= self.offset, self._copied)):
             del self._copied[name]
         self._checkpoint.drop_copied(self._source.name, self.offset)
         self._spool.release(self.offset)
+
+    def _with_entries_read(self, changes: list[_Change]) -> list[_Change]:
+        """Redis 7.0 sends a group's read as XCLAIM, which leaves its lag alone. So add the source's `entries-read`.
+
+        If the source's group has read further meanwhile, the batch with that read sets the counter.
+        """
+        claims: dict[tuple[Any, ...], int] = {
+            (*change.names[0], words[2], words[-1]): at
+            for at, change in enumerate(changes)
+            if (words := change.words) and words[0] == b"XCLAIM" and words[-2] == b"LASTID"
+        }
+        if not claims:
+            return changes
+        counters = self._source.ask(lambda server: server.entries_read(list({claim[:2] for claim in claims})))
+        completed = list(changes)
+        for claim in sorted(counters.keys() & claims.keys(), key=claims.__getitem__, reverse=True):
+            setting = b"XGROUP", b"SETID", *claim[1:], b"ENTRIESREAD", counters[claim]
+            completed.insert(claims[claim] + 1, changes[claims[claim]]._replace(words=setting))
+        return completed
 
     def _is_clusters_own(self, name: Name) -> bool:
         return self._loader.options.merges and not self._checkpoint.is_imported(name)

@@ -124,6 +124,22 @@ class RedisServer:
             return None
         return dict(re.findall(rb"cmdstat_(flushall|flushdb|swapdb):calls=([1-9]\d*)", text))
 
+    def entries_read(self, streams: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes, bytes, bytes], int]:
+        """Return `entries-read` by database, key, group and last delivered id. -1 means unknown, as in XGROUP SETID.
+
+        A stream is left out if it is gone, or if the server does not tell that counter.
+        """
+        commands = [words for number, key in streams for words in (("SELECT", number), ("XINFO", "GROUPS", key))]
+        found = {}
+        for (number, key), rows in zip(streams, self.connection.pipeline(commands)[1::2], strict=True):
+            if is_error(rows) and str(rows).startswith(("ERR no such key", "ERR unknown", "WRONGTYPE", "NOPERM")):
+                continue
+            for group in (dict(zip(row[::2], row[1::2], strict=True)) for row in self._checked([rows])[0]):
+                if b"entries-read" in group:
+                    read = group[b"entries-read"]
+                    found[number, key, group[b"name"], group[b"last-delivered-id"]] = -1 if read is None else read
+        return found
+
     def has_position(self) -> bool:
         """Return whether a node has stored the position of a replication log here. This may scan all keys."""
         cursor, keys = b"", list[bytes]()

@@ -239,11 +239,30 @@ def decoded(dump: bytes) -> Value:
 
 def are_equal(left: bytes, right: bytes, now_ms: int) -> bool:
     """Compare two payloads as clients see them, whatever their encodings."""
-    return left[:-TRAILER_BYTES] == right[:-TRAILER_BYTES] or _canonical(left, now_ms) == _canonical(right, now_ms)
+    if left[:-TRAILER_BYTES] == right[:-TRAILER_BYTES]:
+        return True
+    one, other = decoded(left), decoded(right)
+    if _canonical(one, now_ms) != _canonical(other, now_ms):
+        return False
+    have_lag = one.kind == "stream" and one.content.counters and other.content.counters  # Redis 6 has none
+    return not have_lag or _entries_read(one.content) == _entries_read(other.content)
 
 
-def _canonical(dump: bytes, now_ms: int) -> tuple[str, Any]:
-    kind, content = decoded(dump)
+def _entries_read(stream: Stream) -> dict[bytes, int | None]:
+    """Return the counter behind each group's lag.
+
+    A server needs none for a group at either end of the stream, and newer servers limit it to `entries-added`.
+    """
+    added = stream.counters[4]
+    implied = {(0, 0): 0, stream.last_id: added}
+    return {
+        one.name: implied.get(one.last_id) if one.entries_read == UNKNOWN_COUNT else min(one.entries_read, added)
+        for one in stream.groups
+    }
+
+
+def _canonical(value: Value, now_ms: int) -> tuple[str, Any]:
+    kind, content = value
     if kind == "string" and content.startswith(b"HYLL"):  # PFCOUNT caches its result in bytes 8 to 15
         return kind, content[:8] + content[16:]
     if kind == "hash":

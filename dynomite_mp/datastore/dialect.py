@@ -97,6 +97,9 @@ class Dialect(Protocol):
     def identity(self) -> Question[bytes]:
         """Return an id that changes whenever the datastore may have lost data. For most, that is at every start."""
 
+    def version(self) -> Question[bytes]:
+        """Return a text that is equal for servers of the same kind and release."""
+
     def shortcoming(self) -> Question[str]:
         """Describe what makes this datastore unsuitable for a node, or return ""."""
 
@@ -148,8 +151,11 @@ class Dialect(Protocol):
     def exist(self, keys: Sequence[bytes]) -> Question[list[bool | None]]:
         """Tell whether each key exists. None means that the datastore did not say."""
 
-    def states(self, keys: Sequence[bytes]) -> Question[dict[bytes, Held]]:
-        """Return the digest and expiry of each key. Keys that are missing or being written are omitted."""
+    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
+        """Return the digest and expiry of each key. Keys that are missing or being written are omitted.
+
+        `with_lag` includes the lag of consumer groups, which only datastores of one `version` count alike.
+        """
 
     def value(self, key: bytes) -> Question[Value | None]:
         """Read a key for copying. Return None if the datastore refuses."""

@@ -127,6 +127,9 @@ class Memcache:
         told = yield from statistics()
         return b"%b:%d" % (told[b"pid"], int(told[b"time"]) - int(told[b"uptime"]))
 
+    def version(self) -> Question[bytes]:
+        return (yield from statistics())[b"version"]
+
     def shortcoming(self) -> Question[str]:
         version = (yield from statistics())[b"version"].decode(errors="replace")
         if tuple(map(int, re.findall(r"\d+", version)[:3])) < OLDEST:
@@ -202,7 +205,7 @@ class Memcache:
         replies = yield Requests([items.peek(key, with_value=False) for key in keys], len(keys))
         return [{b"HD": True, b"EN": False}.get(reply[:2]) for reply in replies]
 
-    def states(self, keys: Sequence[bytes]) -> Question[dict[bytes, Held]]:
+    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
         replies = yield Requests([items.peek(key) for key in keys], len(keys))
         found = {key: items.item_in(reply, 1) for key, reply in zip(keys, replies, strict=True)}
         return {key: Held(_digest(item), SOME_TIME_MS if item.expiry else -1) for key, item in found.items() if item}

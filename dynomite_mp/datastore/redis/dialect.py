@@ -132,6 +132,10 @@ class Redis:
         info = yield from ask_info("server")
         return info.get(b"run_id") or info.get(b"process_id", b"")  # Kvrocks has no run_id
 
+    def version(self) -> Question[bytes]:
+        info = yield from ask_info("server")
+        return b" ".join(info.get(name + b"_version", b"") for name in (b"redis", b"valkey", b"kvrocks", b"dragonfly"))
+
     def shortcoming(self) -> Question[str]:
         replies = yield from ask_all(NEEDED_COMMANDS)
         errors = {str(words[0]): str(one) for words, one in zip(NEEDED_COMMANDS, replies, strict=True)}
@@ -241,7 +245,7 @@ class Redis:
         replies = yield from ask_all([("EXISTS", key) for key in keys])
         return [bool(reply) if isinstance(reply, int) else None for reply in replies]
 
-    def states(self, keys: Sequence[bytes]) -> Question[dict[bytes, Held]]:
+    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
         replies = yield from ask_all([words for key in keys for words in ((b"TYPE", key), (b"PEXPIRETIME", key))])
         kinds, expiries = replies[::2], replies[1::2]
         if any(isinstance(reply, hiredis.ReplyError) for reply in expiries):
@@ -254,7 +258,8 @@ class Redis:
             if expires_ms != GONE_MS and not isinstance(kind, hiredis.ReplyError)
         ]
         values = yield from _values([(key, kind) for key, kind, _ in there])
-        beside = yield from _beside([(key, kind, value) for (key, kind, _), value in zip(there, values, strict=True)])
+        held = [(key, kind, value) for (key, kind, _), value in zip(there, values, strict=True)]
+        beside = yield from _beside(held, with_lag)
         return {
             key: Held(value_digest(kind, value, beside.get(key, ())), expires_ms)
             for (key, kind, expires_ms), value in zip(there, values, strict=True)
@@ -415,13 +420,13 @@ IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {
 # ---- what reading a value whole does not show
 
 
-def _beside(held: Sequence[tuple[bytes, bytes, Any]]) -> Question[dict[bytes, Sequence[bytes]]]:
+def _beside(held: Sequence[tuple[bytes, bytes, Any]], with_lag: bool = False) -> Question[dict[bytes, Sequence[bytes]]]:
     """Read the groups and counters of streams, and the field expiries of hashes. `held` has (key, type, value)."""
     streams = [key for key, kind, value in held if kind == b"stream" and value is not None]
     hashes = {key: value[::2] for key, kind, value in held if kind == b"hash" and value}
     told = yield from ask_all([(b"XINFO", part, key) for key in streams for part in (b"GROUPS", b"STREAM")])
     found: dict[bytes, Sequence[bytes]] = {
-        key: [part for group in sorted(map(_group, rows)) for part in group] + _counters(stream)
+        key: [part for group in sorted(_group(row, with_lag) for row in rows) for part in group] + _counters(stream)
         for key, rows, stream in zip(streams, told[::2], told[1::2], strict=True)
         if isinstance(rows, list)
     }
@@ -439,9 +444,10 @@ def _counters(stream: Any) -> list[bytes]:
     return [b"%d" % told[b"entries-added"], told[b"last-generated-id"]]
 
 
-def _group(row: Sequence[Any]) -> tuple[bytes, bytes, bytes]:
+def _group(row: Sequence[Any], with_lag: bool) -> tuple[bytes, ...]:
     told = dict(zip(row[::2], row[1::2], strict=True))
-    return told[b"name"], told[b"last-delivered-id"], b"%d" % told[b"pending"]
+    lag = (b"%r" % told.get(b"lag"),) if with_lag else ()
+    return told[b"name"], told[b"last-delivered-id"], b"%d" % told[b"pending"], *lag
 
 
 def _fields_expire() -> Question[bool]:

@@ -102,6 +102,9 @@ def test_the_counters_of_a_stream_on_disk_are_restored_and_verified(tmp_path):
         assert succeeds("restore", tmp_path / "backups", "--verify", *at(node))["compared"] == 1
         stream, (group,) = node.call("XINFO", "STREAM", "s"), node.call("XINFO", "GROUPS", "s")
         assert (stream[stream.index(b"entries-added") + 1], group[group.index(b"lag") + 1]) == (7, 2)
+        assert node.call("XGROUP", "SETID", "s", "g", "5-1") == b"OK"
+        assert tool("restore", tmp_path / "backups", "--verify-only", *at(node))["different"] == 1
+        assert node.call("XGROUP", "SETID", "s", "g", "5-1", "ENTRIESREAD", 5) == b"OK"
         assert node.call("XSETID", "s", "7-1", "ENTRIESADDED", 5) == b"OK"
         assert tool("restore", tmp_path / "backups", "--verify-only", *at(node))["different"] == 1
 

@@ -158,6 +158,16 @@ def test_commands_that_a_cluster_cannot_run_as_they_are(source, empty, while_fol
     assert_equal(link, empty)
 
 
+def test_a_group_that_reads_during_the_import_keeps_its_lag(source, empty, while_following):
+    store, link = source
+    read = "XREADGROUP", "GROUP", "g", "c", "COUNT", 2, "STREAMS", "jobs", ">"
+    kit.run(link, [*(("XADD", "jobs", n, "f", "v") for n in range(1, 8)), ("XGROUP", "CREATE", "jobs", "g", 0), read])
+    while_following(lambda: kit.run(link, [read, read]))
+    succeeds("import", url_of(store), "--until-idle", 0, *at(empty))
+    (group,) = empty.call("XINFO", "GROUPS", "jobs")
+    assert group[group.index(b"lag") + 1] == 1
+
+
 def test_a_key_that_expires_while_the_import_lags_is_not_recreated_without_its_expiry(source, empty, while_following):
     store, link = source
     # Among so many other expiries, the source does not get to these keys, and sends no DEL for them.

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import hiredis
 import pytest
@@ -135,6 +136,46 @@ def test_racks_with_different_ones_are_equal(cluster: Cluster) -> None:
         assert len(store.call("KEYS", "{*")) == 3 * 5 * 14
         for key in ("{0:0}b", "{1:0}c", "{2:0}e"):
             assert 0 < store.call("TTL", key) <= 1000
+
+
+def groups_of(cluster: Cluster) -> list[Any]:
+    found = []
+    for node in cluster.nodes:
+        with node.store() as store:
+            found.append(store.call("XINFO", "GROUPS", "trimmed"))
+    return found
+
+
+def read_past_trimmed_entries(cluster: Cluster) -> None:
+    """Redis 7.0 then reports a lag of 5, and Valkey 9 a lag of 2."""
+    cluster.wait_leading()
+    with cluster.nodes[0].connect() as client:
+        client.call("XGROUP", "CREATE", "trimmed", "g", 0, "MKSTREAM")
+        for number in range(1, 8):
+            client.call("XADD", "trimmed", "MAXLEN", 3, number, "f", "v")
+            if number in (1, 7):
+                client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "trimmed", ">")
+    wait_for(lambda: all("5-0" in str(groups) for groups in groups_of(cluster)), 30, "the read at all replicas")
+
+
+def repair(node: Node) -> str:
+    return node.command("repair", "--conf", str(node.conf_path), timeout_s=90).stdout
+
+
+def test_a_repair_ignores_a_lag_that_versions_count_differently(cluster: Cluster) -> None:
+    read_past_trimmed_entries(cluster)
+    assert " 0 differed" in repair(cluster.nodes[0])
+
+
+def test_a_repair_restores_the_lag_among_datastores_of_one_version() -> None:
+    with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as cluster:
+        read_past_trimmed_entries(cluster)
+        before = groups_of(cluster)
+        assert " 0 differed" in repair(cluster.nodes[0])
+        with cluster.nodes[1].store() as store:
+            assert store.call("XGROUP", "SETID", "trimmed", "g", "5-0", "ENTRIESREAD", 6) == b"OK"
+        assert " 1 differed" in repair(cluster.nodes[0])
+        wait_for(lambda: groups_of(cluster) == before, 30, "the repaired lag")
 
 
 @pytest.mark.slow

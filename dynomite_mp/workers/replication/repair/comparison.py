@@ -11,6 +11,8 @@ Not here: when to repair, and with which peers (rounds.py).
 Invariants:
 - A peer that cannot be compared is left out, and the repair continues with the others.
 - Two nodes compare only the databases that both serve. The others may hold the keys of another application.
+- The lag of consumer groups is compared only among datastores of one version. Versions count trimmed entries
+  differently.
 """
 
 import asyncio
@@ -21,7 +23,7 @@ from typing import Final
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
 from dynomite_mp.workers.calls.peer_calls import UnknownVerbError
-from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, parts
+from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, lag_argument, parts
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees
 
 SETTLE_S: Final = 0.5
@@ -59,21 +61,35 @@ class Comparison:
         self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, lacking=lacking)
         self._compared = [peer.address for peer in peers] if compared is None else list(compared)
         self._databases: dict[str, int] = {}  # by peer: how many both nodes serve
+        self._with_lag = False  # in the trees
         self.found = self._keys.found
         self.found.peers = len(self._compared)
 
     async def run(self) -> Found:
+        self._with_lag = await self._have_own_version(self._compared_peers())
         leaves = await self._differing_leaves()
         for part in self._passes(leaves):
             suspects = await self._suspects(part)
             if suspects:  # ask only now: a replica may have come back meanwhile, and may know of others
                 await asyncio.gather(*(self._ask_lacking(address) for address in list(self._keys.peers)))
+                self._keys.with_lag = await self._have_own_version(self._keys.peers)
             for some in parts(suspects, KEYS_AT_ONCE):
                 await self._keys.run(some)
         for address in self._compared_peers():
             await self._keys.attempt(address, self._keys.call(address, "forget_tree", self._name))
         self.found.peers_done = len(self._compared_peers())
         return self.found
+
+    async def _have_own_version(self, addresses: Iterable[str]) -> bool:
+        """Tell whether these peers' datastores have the version of the local one. A peer that fails is left out."""
+        own = await self._trees.datastore_version()
+        versions = await asyncio.gather(*(self._keys.attempt(one, self._version_at(one)) for one in addresses))
+        return all(version in (own, None) for version in versions)
+
+    async def _version_at(self, address: str) -> bytes:
+        with contextlib.suppress(UnknownVerbError):
+            return bytes(await self._keys.call(address, "datastore_version"))
+        return b""
 
     async def _ask_lacking(self, address: str) -> None:
         """Ask a peer which replicas have missed writes. If the call fails, leave the peer out of the repair.
@@ -96,12 +112,12 @@ class Comparison:
 
     async def _differing_leaves(self) -> dict[str, list[int]]:
         """Return the differing leaves by peer. This node and its peers build their trees at the same time."""
-        growing = asyncio.ensure_future(
-            self._trees.grow({address: peer.ranges for address, peer in self._compared_peers().items()}, self._rate)
-        )
+        wanted = {address: peer.ranges for address, peer in self._compared_peers().items()}
+        growing = asyncio.ensure_future(self._trees.grow(wanted, self._rate, self._with_lag))
+        options = self._rate, *lag_argument(self._with_lag)
         roots = {
             address: asyncio.ensure_future(
-                self._keys.call(address, "digest", self._name, [list(pair) for pair in peer.ranges.pairs], self._rate)
+                self._keys.call(address, "digest", self._name, [list(pair) for pair in peer.ranges.pairs], *options)
             )
             for address, peer in self._compared_peers().items()
         }
@@ -148,7 +164,7 @@ class Comparison:
         theirs = {address: asyncio.ensure_future(self._rows(address, own)) for address, own in leaves.items()}
         wanted = {address: (self._keys.peers[address].ranges, frozenset(own)) for address, own in leaves.items()}
         try:
-            ours = await self._trees.in_leaves(wanted, self._rate)
+            ours = await self._trees.in_leaves(wanted, self._rate, self._with_lag)
         except DynomiteError:
             for asked in theirs.values():
                 asked.cancel()

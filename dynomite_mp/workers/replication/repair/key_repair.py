@@ -101,6 +101,8 @@ class KeyRepair:
         self._repair = repair
         self._settle_s = settle_s
         self.lacking = set(lacking)
+        self.with_lag = False
+        """Digests include the lag of consumer groups."""
         self.found = Found()
 
     async def run(self, suspects: Sequence[bytes]) -> None:
@@ -188,9 +190,10 @@ class KeyRepair:
         found: dict[bytes, KeyState] = {}
         for part in parts([key for key in keys if self._token_of(key) in replica.ranges], KEYS_PER_CALL):
             if replica is self._local:
-                rows = await self._trees.key_states(part)
+                rows = await self._trees.key_states(part, self.with_lag)
             else:
-                rows = await self.attempt(replica.address, self.call(replica.address, "key_looks", part))
+                asked = self.call(replica.address, "key_looks", part, *lag_argument(self.with_lag))
+                rows = await self.attempt(replica.address, asked)
             if rows is None:
                 break
             found |= {key: KeyState(*row[:2]) for key, row in zip(part, rows, strict=True)}
@@ -230,6 +233,11 @@ class KeyRepair:
             if forever:
                 self.peers.pop(address, None)
             return None
+
+
+def lag_argument(with_lag: bool) -> tuple[bool, ...]:
+    """Return the last argument of `digest` and `key_looks`. Releases up to 0.3.0 accept none."""
+    return (True,) if with_lag else ()
 
 
 def parts(items: Sequence[Any], size: int) -> Iterator[list[Any]]:

@@ -4,6 +4,7 @@
                  --call digest_nodes(tree, ...)----> its nodes, level by level
                  --call keys_of_bucket(tree, ...)--> one more scan: keys, digests and expiries in the leaves that differ
                  --call key_states(keys)-----------> the same for single keys; earlier releases also ask `key_looks`
+                 --call datastore_version()--------> whether digests can include the lag of consumer groups
                  --call lagging()------------------> the datacenters for which this node has a long backlog of writes
 
 Not here: comparing the trees (comparison.py).
@@ -54,6 +55,7 @@ class KnownTree:
     ranges: TokenRanges
     tree: HashTree
     rate: int
+    with_lag: bool
     rows: list[Row] = field(default_factory=list)
 
 
@@ -80,6 +82,7 @@ class KeyTrees:
     def verbs(self) -> dict[str, Callable[..., Awaitable[Any]]]:
         """Return the handlers to add to PeerCalls.handlers."""
         return {
+            "datastore_version": self.datastore_version,
             "digest": self.digest,
             "digest_nodes": self.digest_nodes,
             "keys_of_bucket": self.keys_of_bucket,
@@ -102,7 +105,7 @@ class KeyTrees:
                 raise StoreError(BEING_FILLED)
             yield store
 
-    async def grow(self, wanted: Mapping[str, TokenRanges], rate: int) -> dict[str, HashTree]:
+    async def grow(self, wanted: Mapping[str, TokenRanges], rate: int, with_lag: bool) -> dict[str, HashTree]:
         """Build one tree for each set of ranges, in a single scan."""
         trees = {name: HashTree() for name in wanted}
 
@@ -114,11 +117,11 @@ class KeyTrees:
                 if token in ranges:
                     trees[name].add(token, key, state)
 
-        await self._scan(takes, take, rate)
+        await self._scan(takes, take, rate, with_lag)
         return trees
 
     async def in_leaves(
-        self, wanted: Mapping[str, tuple[TokenRanges, frozenset[int]]], rate: int
+        self, wanted: Mapping[str, tuple[TokenRanges, frozenset[int]]], rate: int, with_lag: bool
     ) -> dict[str, dict[bytes, KeyState]]:
         """Return the keys in the given leaves of each set of ranges, from a single scan."""
         found: dict[str, dict[bytes, KeyState]] = {name: {} for name in wanted}
@@ -132,11 +135,11 @@ class KeyTrees:
                 if leaf_of(token) in leaves and token in ranges:
                     found[name][key] = state
 
-        await self._scan(takes, take, rate)
+        await self._scan(takes, take, rate, with_lag)
         return found
 
     async def _scan(
-        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int
+        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, with_lag: bool
     ) -> None:
         """Call `take` for every key whose token `takes` accepts. A key may come twice if the datastore rehashes."""
         pace = Pace(rate)
@@ -148,7 +151,7 @@ class KeyTrees:
                 keys = list(tokens)
                 for start in range(0, len(keys), BATCH):
                     batch = keys[start : start + BATCH]
-                    for key, held in (await store.ask(store.dialect.states(batch))).items():
+                    for key, held in (await store.ask(store.dialect.states(batch, with_lag))).items():
                         take(key, tokens[key], KeyState(*held))
                     self.keys_read += len(batch)
                     await pace.spent(len(batch))
@@ -156,12 +159,12 @@ class KeyTrees:
                     return
                 await asyncio.sleep(0)
 
-    async def states(self, keys: Sequence[bytes]) -> dict[bytes, KeyState]:
+    async def states(self, keys: Sequence[bytes], with_lag: bool = False) -> dict[bytes, KeyState]:
         """Return the current state of these keys, including absent ones."""
         found: dict[bytes, KeyState] = {}
         async with self._store() as store:
             for start in range(0, len(keys), BATCH):
-                held = await store.ask(store.dialect.states(keys[start : start + BATCH]))
+                held = await store.ask(store.dialect.states(keys[start : start + BATCH], with_lag))
                 found |= {key: KeyState(*state) for key, state in held.items()}
             absent = KeyState()
             if len(found) < len(keys) and await store.ask(store.dialect.evicts()):
@@ -170,11 +173,15 @@ class KeyTrees:
 
     # ---- verbs
 
-    async def digest(self, tree: str, pairs: Iterable[Sequence[int]], rate: int) -> Row:
+    async def datastore_version(self) -> bytes:
+        async with self._store() as store:
+            return await store.ask(store.dialect.version())
+
+    async def digest(self, tree: str, pairs: Iterable[Sequence[int]], rate: int, with_lag: bool = False) -> Row:
         ranges = TokenRanges.plain(pairs)
-        grown = (await self.grow({tree: ranges}, rate))[tree]
+        grown = (await self.grow({tree: ranges}, rate, with_lag))[tree]
         self._known.pop(tree, None)
-        self._known[tree] = KnownTree(ranges, grown, rate)
+        self._known[tree] = KnownTree(ranges, grown, rate, with_lag)
         while len(self._known) > TREES_MAX:
             self._known.pop(next(iter(self._known)))
         return [grown.root, grown.keys, self.databases]
@@ -186,13 +193,13 @@ class KeyTrees:
         """Return a page of the keys in these leaves, from row `start`. Row 0 scans again. The last page is short."""
         known = self._tree(tree)
         if start == 0:
-            held = await self.in_leaves({tree: (known.ranges, frozenset(leaves))}, known.rate)
+            held = await self.in_leaves({tree: (known.ranges, frozenset(leaves))}, known.rate, known.with_lag)
             known.rows = [[key, state.digest, state.expires_ms] for key, state in held[tree].items()]
         return known.rows[start : start + PAGE_ROWS]
 
-    async def key_states(self, keys: Sequence[bytes]) -> list[Row]:
+    async def key_states(self, keys: Sequence[bytes], with_lag: bool = False) -> list[Row]:
         """Return each key's digest and expiry. Earlier releases expect a timestamp behind them, where 0 is none."""
-        held = await self.states(keys)
+        held = await self.states(keys, with_lag)
         return [[held[key].digest, held[key].expires_ms, 0] for key in keys]
 
     async def forget(self, tree: str) -> None:

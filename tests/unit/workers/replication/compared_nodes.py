@@ -37,13 +37,16 @@ class DictTrees(KeyTrees):
         self.on_look: Callable[[int], None] = lambda look: None
 
     async def _scan(
-        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int
+        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, with_lag: bool
     ) -> None:
         for key, state in self.held.items():
             if takes(token_of(key)):
                 take(key, token_of(key), state)
 
-    async def states(self, keys: Sequence[bytes]) -> dict[bytes, KeyState]:
+    async def datastore_version(self) -> bytes:
+        return b"1"
+
+    async def states(self, keys: Sequence[bytes], with_lag: bool = False) -> dict[bytes, KeyState]:
         self.looks += 1
         self.on_look(self.looks)
         return {key: self.held.get(key, KeyState()) for key in keys}
