@@ -1,6 +1,7 @@
 """In the steady state, a write runs no interpreted function at any node."""
 
 import mmap
+import re
 from collections import Counter
 
 import pytest
@@ -39,14 +40,22 @@ def interpreted(tmp_path):
     (tmp_path / "write").write_bytes(bytes(4))
     (tmp_path / "calls").touch()
 
-    def during(client, request):
+    def once(client, requests):
         (tmp_path / "calls").write_text("")
         for number in range(1, WRITES + 1):
             write[:] = number.to_bytes(4)
-            client.call(*request)
+            for request in requests:
+                client.call(*request)
         write[:] = bytes(4)
         counts = Counter((tmp_path / "calls").read_text().splitlines())
-        return sorted({line.rpartition("dynomite_mp/")[2] for line, count in counts.items() if count > 0.9 * WRITES})
+        return {line.rpartition("dynomite_mp/")[2] for line, count in counts.items() if count > 0.9 * WRITES}
+
+    def during(client, *requests):
+        """On a busy machine, periodic work can accompany every write of a round."""
+        found = once(client, requests)
+        for _ in range(2):
+            found = found and found & once(client, requests)
+        return sorted(found)
 
     with (tmp_path / "write").open("r+b") as file, mmap.mmap(file.fileno(), 4) as write:
         yield during
@@ -70,8 +79,15 @@ def test_redis(interpreted, tmp_path):
         leader = cluster.leader_of(b"key")
         for node in leader, next(one for one in cluster.nodes if one is not leader):
             with Resp(node.host) as client:
-                assert interpreted(client, ("CLIENT", "GETNAME")), "the hook sees no call"
+                assert interpreted(client, ("ROLE",)), "the hook sees no call"
                 assert not {request: found for request in requests if (found := interpreted(client, request))}
+
+
+def test_transactions_and_blocking_pops(interpreted, tmp_path):
+    """They use objects of the client's session, and so a few interpreted constructors and accessors."""
+    with cluster_with_hook(tmp_path) as cluster, Resp(cluster.leader_of(b"key").host) as client:
+        found = interpreted(client, ["MULTI"], ["LPUSH", "jobs", "job"], ["EXEC"], ["BLPOP", "jobs", 1])
+        assert not [one for one in found if re.search(r"/(dispatcher|context|transactions|blocking)\.py", one)]
 
 
 def test_memcached(interpreted, tmp_path):

@@ -1,0 +1,1 @@
+# watches.py is compiled without C types.

@@ -1,0 +1,1 @@
+# blocking.py is compiled without C types.

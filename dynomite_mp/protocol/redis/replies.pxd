@@ -1,0 +1,1 @@
+# replies.py is compiled without C types.

@@ -1,0 +1,1 @@
+# transactions.py is compiled without C types.

@@ -1,0 +1,1 @@
+# auth.py is compiled without C types.

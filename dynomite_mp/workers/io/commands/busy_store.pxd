@@ -1,0 +1,1 @@
+# busy_store.py is compiled without C types.

@@ -1,0 +1,1 @@
+# context.py is compiled without C types.

@@ -1,0 +1,1 @@
+# outside.py is compiled without C types.

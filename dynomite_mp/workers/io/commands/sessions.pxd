@@ -1,0 +1,1 @@
+# sessions.py is compiled without C types.

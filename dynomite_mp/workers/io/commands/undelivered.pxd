@@ -1,0 +1,1 @@
+# undelivered.py is compiled without C types.
