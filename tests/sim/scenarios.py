@@ -357,6 +357,12 @@ def intruder(seed: int, nodes: int = 0) -> Report:
         holder.crash()
     else:
         cluster.leave(holder, for_good=run.rng.random() < 0.5)
+    if not holder.gone:
+        run.run(6000)
+        if copy.m.announced:
+            cluster.complain(f"{copy} took the tokens of {holder}, which may be restarting")
+        copy.crash()
+        copy.start()
     holder.gone = True
     run.converge()
     return run.finish()

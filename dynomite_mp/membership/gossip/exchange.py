@@ -3,6 +3,7 @@
     joining     EXCHANGE, empty   --> a few seeds, again every join_retry_ms;   RECORDS of everything <--
     later       EXCHANGE, digests --> a member that differs, or periodically any; RECORDS of what either is missing
     always      PING              --> one member that is down, or a seed that never answered
+    waiting     PING              --> the node that holds this node's place or id, until it answers
 
 Digests are split by ranges of ids, and each packet names its range. So every datagram is self-contained. The
 fingerprints reveal a loss, which causes a new exchange, and there is no stream state to keep.
@@ -14,12 +15,12 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from dynomite_mp.membership.gossip.failure import Timings
-from dynomite_mp.membership.gossip.own_record import OwnRecord
+from dynomite_mp.membership.gossip.own_record import OwnRecord, gives_way
 from dynomite_mp.membership.gossip.packets import ENTRIES_LIMIT, Kind, Packet, batches
 from dynomite_mp.membership.gossip.post import Post
 from dynomite_mp.membership.gossip.probe import NEVER_MS, Prober
-from dynomite_mp.membership.gossip.record import Address, Member
-from dynomite_mp.membership.gossip.view import View, ranges
+from dynomite_mp.membership.gossip.record import Address, Member, News
+from dynomite_mp.membership.gossip.view import View, ranges, settled_news
 
 if TYPE_CHECKING:
     from random import Random
@@ -103,6 +104,13 @@ class Exchanger:
                     self._own.join(asked=True)
                 return
 
+    def refuse_clone(self, news: News, known: Member | None) -> bool:
+        """Return whether the update is from a clone of a live member. If so, send it the member's record."""
+        if known is None or not known.is_present or news.profile is None or not gives_way(news.profile, known.profile):
+            return False
+        self._post.send(news.profile.address, Kind.RUMOURS, (), None, [settled_news(known).encode()])
+        return True
+
     def compare(self, source: Address, packet: Packet, now_ms: int) -> None:
         """Look at the fingerprint of a packet that came; ask its sender when views stay different."""
         if packet.fingerprint == self._view.fingerprint:
@@ -127,6 +135,8 @@ class Exchanger:
     def run(self, now_ms: int) -> None:
         if not self._own.joined:
             self._run_join(now_ms)
+        elif self._own.holder is not None and not self._own.has_holder_answered:
+            self._ping_holder(*self._own.holder, now_ms)
         if now_ms >= self._next_exchange_ms:
             self._next_exchange_ms = now_ms + self._spread(self._timings.exchange_interval_ms)
             self._view.expire(now_ms, self._timings.left_keep_ms)
@@ -144,6 +154,13 @@ class Exchanger:
             self._next_join_ms = now_ms + self._timings.join_retry_ms
             for contact in self._rng.sample(self.contacts, min(JOIN_CONTACTS, len(self.contacts))):
                 self._tries[contact] = dict.fromkeys(self.ask(contact))
+
+    def _ping_holder(self, address: Address, node_id: int, now_ms: int) -> None:
+        if self._prober.answered.get(address) == node_id:
+            self._own.has_holder_answered = True
+        elif now_ms >= self._next_join_ms:
+            self._next_join_ms = now_ms + self._timings.join_retry_ms
+            self._prober.call(address, None, now_ms)
 
     def _reconnect(self, now_ms: int) -> None:
         """Ping one member that is down, or one contact that has never answered."""

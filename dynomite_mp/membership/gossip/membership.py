@@ -385,8 +385,9 @@ class Membership:
         """Apply an update about another member, and pass it on."""
         known = self.view.members.get(news.node_id)
         profile = news.profile or (known.profile if known else None)
-        own = self.own.member.profile
-        if profile is not None and profile.place == own.place and not self.own.hear_rival(news, profile):
+        if self._exchanger.refuse_clone(news, known):
+            return
+        if profile and profile.place == self.own.member.profile.place and not self.own.hear_rival(news, profile):
             return
         before = (known.liveness, known.profile) if known else None
         outcome = self.view.apply(news, self._now_ms)

@@ -9,8 +9,9 @@ place it takes. Its tokens may be held by
   - nobody:                       it announces itself;
   - a node that is down or left, or one at this node's own address (which cannot be there any more):
                                   it takes the place with a higher claim;
-  - a live node:                  it waits until that one is gone, and says so. Starting a second node with a copied
-                                  configuration must not take the tokens of the first.
+  - a node that is listed as alive: it waits, and pings that node. Without an answer, it takes the place once that
+                                  node is down. After an answer, this node is a duplicate. It then keeps waiting while
+                                  the holder is down, because the holder has the keys and may only be restarting.
 A node that announced itself because nobody answered has claim 0 until it agrees with others, so it gives way to one
 that was there before.
 
@@ -26,11 +27,16 @@ from dataclasses import dataclass, replace
 from dynomite_mp.enums import NodeState
 from dynomite_mp.membership.gossip.failure import LocalHealth, Timings
 from dynomite_mp.membership.gossip.post import Happened, Post
-from dynomite_mp.membership.gossip.record import Liveness, Member, News, Profile, tokens_text
+from dynomite_mp.membership.gossip.record import Address, Liveness, Member, News, Profile, tokens_text
 from dynomite_mp.membership.gossip.view import View
 
 ASKED_CLAIM = 1
 """Claim of a node that has compared its view with others."""
+
+
+def gives_way(newcomer: Profile, holder: Profile) -> bool:
+    """Of two live nodes with one id, one that has announced itself without asking gives way, whatever its boot."""
+    return newcomer.address != holder.address and newcomer.claim < ASKED_CLAIM <= holder.claim
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +65,11 @@ class OwnRecord:
         """The id of another live node that holds this node's place, or 0."""
         self.twin = False
         """A living node elsewhere has this node's id."""
+        self.holder: tuple[Address, int] | None = None
+        """The address and id of the node that this one waits for."""
+        self.has_holder_answered = False
+        self.has_map = False
+        """A cluster map names this node as a member, so it is no duplicate."""
         self._view = view
         self._post = post
         self._hints_interval_ms = timings.hints_interval_ms
@@ -72,6 +83,10 @@ class OwnRecord:
     @property
     def announced(self) -> bool:
         return self._view.own is not None
+
+    @property
+    def is_duplicate(self) -> bool:
+        return self.has_holder_answered and not self.has_map
 
     # -- announcing and changing ---------------------------------------------------------------------------------------
 
@@ -89,13 +104,18 @@ class OwnRecord:
             self._keep_claim(ASKED_CLAIM)
 
     def _announce(self) -> None:
-        if not self.joined or self.rival or self.twin or self.leaving or self.announced:
+        if not self.joined or self.rival or self.twin or self.is_duplicate or self.leaving or self.announced:
             return
+        self._forget_holder()
         self._view.set_own(self.member)
         self._change(full=True)
         self._post.event(Happened.ANNOUNCED, self.member)
 
-    def _withdraw(self) -> None:
+    def _forget_holder(self) -> None:
+        self.holder, self.has_holder_answered = None, False
+
+    def _withdraw(self, address: Address, node_id: int) -> None:
+        self.holder = address, node_id
         self._view.set_own(None)
         self._post.rumours.forget(self.node_id)
 
@@ -155,13 +175,13 @@ class OwnRecord:
         """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
         """
         member = self.member
+        prevails = self._prevails(news)
         if news.profile is not None and news.profile.place == member.profile.place:
             self._keep_claim(news.profile.claim)
         if self.leaving:
             return
         alive = news.liveness <= Liveness.SUSPECT
-        elsewhere = news.profile is not None and news.profile.address != member.address
-        if alive and elsewhere and (news.rank > member.rank or not self.announced):
+        if alive and prevails:
             # This may be this node's own record from before it moved. If so, it will soon be declared down.
             self._meet_twin(news)
             return
@@ -185,6 +205,14 @@ class OwnRecord:
             self._post.figures.refutations += 1
             self._post.event(Happened.REFUTED, member, f"{news.liveness.name.lower()} by {news.by:x}")
 
+    def _prevails(self, news: News) -> bool:
+        """Whether a record with this node's id names another address, and takes precedence over this node's own."""
+        own, other = self.member.profile, news.profile
+        if other is None or other.address == own.address:
+            return False
+        is_newer = news.rank > self.member.rank and not gives_way(other, own)
+        return is_newer or gives_way(own, other) or not self.announced
+
     def _keep_claim(self, claim: int) -> None:
         """Raise the claim to at least this value, because an earlier run had it or because no node objects."""
         if claim > self.member.profile.claim:
@@ -196,7 +224,7 @@ class OwnRecord:
         assert news.profile is not None
         if not self.twin:
             self.twin = True
-            self._withdraw()
+            self._withdraw(news.profile.address, news.node_id)
             host, port = news.profile.address
             self._post.event(Happened.TWIN, self.member, f"{host}:{port} has this node's id")
 
@@ -206,7 +234,7 @@ class OwnRecord:
         """Handle an update about another node with this node's place. Return True if the view should store it."""
         own = self.member.profile
         wins = (profile.claim, news.node_id) > (own.claim, self.node_id)
-        if news.liveness >= Liveness.DOWN or profile.address == own.address:
+        if self._frees_place(news.liveness) or profile.address == own.address:
             if wins or not self.announced:
                 self._take_place(news.node_id, profile.claim)
             return False
@@ -215,7 +243,7 @@ class OwnRecord:
         if self.rival != news.node_id:
             self.rival = news.node_id
             lost = self.announced
-            self._withdraw()
+            self._withdraw(profile.address, news.node_id)
             self._post.event_at(
                 Happened.PLACE_LOST if lost else Happened.PLACE_TAKEN,
                 news.node_id, profile.address, f"{own.dc}/{own.rack} token {tokens_text(own.tokens)}",
@@ -227,9 +255,13 @@ class OwnRecord:
         rival = self._view.members.get(self.rival)
         if rival is None or rival.profile.place != self.member.profile.place:
             self.rival = 0
+            self._forget_holder()
             self._announce()
-        elif rival.liveness >= Liveness.DOWN:
+        elif self._frees_place(rival.liveness):
             self._take_place(rival.node_id, rival.profile.claim)
+
+    def _frees_place(self, liveness: Liveness) -> bool:
+        return liveness >= (Liveness.LEFT if self.is_duplicate else Liveness.DOWN)
 
     def _take_place(self, holder: int, claim: int) -> None:
         own = self.member.profile
@@ -242,6 +274,7 @@ class OwnRecord:
             self._post.event(Happened.REPLACED, known, "by this node")
         if self.rival == holder:
             self.rival = 0
+            self._forget_holder()
         if self.announced:
             self._change(full=True)
         else:

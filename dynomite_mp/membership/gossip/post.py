@@ -42,7 +42,7 @@ class Happened(Enum):
     ANNOUNCED = auto()
     """This node is now announced to the others."""
     PLACE_TAKEN = auto()
-    """Another live node has this node's tokens. This node waits until that one is gone."""
+    """Another live node has this node's tokens. This node waits; see own_record.py."""
     PLACE_LOST = auto()
     """Another node has taken this node's tokens."""
     TWIN = auto()

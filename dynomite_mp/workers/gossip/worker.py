@@ -33,7 +33,7 @@ from dynomite_mp.membership.gossip.record import Profile
 from dynomite_mp.membership.gossip.seeds import SeedList
 from dynomite_mp.protocol.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
-from dynomite_mp.workers.cluster_view import ClusterViews
+from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of
 from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised
 from dynomite_mp.workers.links.security import SECURITY
@@ -78,6 +78,9 @@ class GossipWorker(Worker):
             enable_gossip=config.enable_gossip and views.is_member,
         )  # fmt: skip
 
+    def _has_map(self) -> bool:
+        return read_stored(self.context.data_dir).map is not None
+
     def on_map_changed(self) -> None:
         self.publish()
         self._following = asyncio.get_running_loop().create_task(self._follow_map(self._following))
@@ -88,6 +91,7 @@ class GossipWorker(Worker):
         config, sockets = self._mapped_config(), self._sockets
         if sockets is None:
             return
+        sockets.membership.own.has_map = self._has_map()
         own = sockets.membership.own.member
         if config.enable_gossip != sockets.settings.gossips:
             await sockets.close(for_good=True)
@@ -114,6 +118,7 @@ class GossipWorker(Worker):
         source = source_of(config.dyn_seed_provider.value, config.dyn_seeds, listen[1], environment(), tls)
         self._sockets = GossipSockets(settings, source, self._on_topology, self._on_event)
         self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
+        self._sockets.membership.own.has_map = self._has_map()
         await self._sockets.start()
         if settings.gossips:
             sending = send_text_forever(self._sockets.membership, settings.listen[0], settings.interval_ms / 1000)

@@ -193,7 +193,66 @@ def test_of_two_nodes_with_one_id_the_second_gives_way():
     assert any(e.happened is Happened.TWIN for _, _, e in cluster.history)
     first.crash()
     run(cluster, 6000)
-    assert copy.m.announced, "the first one is gone, so it is this node's own id"
+    assert not copy.m.announced, "the first one may only be restarting"
+    copy.crash()
+    copy.start()
+    run(cluster, 1000)
+    assert copy.m.announced
+
+
+def start_copy(cluster: Cluster, member: SimNode, *, has_id: bool, is_isolated: bool = False) -> SimNode:
+    """Start a node with the member's configuration at another address. With `has_id`, it has the data_dir too."""
+    copy = cluster.replacement(member)
+    copy.gone = True  # it is in no list of seeds
+    if has_id:
+        copy.node_id, copy.boot = member.node_id, member.boot
+    cluster.network.partition(lambda a, b: is_isolated and copy.address in (a, b))
+    copy.start()
+    run(cluster, LAN.join_alone_ms + 100)
+    cluster.network.partition(None)
+    run(cluster, 6000)
+    return copy
+
+
+def holds_place(node: SimNode, peers: list[SimNode]) -> bool:
+    rows = [row for peer in peers for row in peer.m.snapshot()[1] if row.tokens == node.profile.tokens]
+    return {row.address for row in rows} == {node.address}
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("is_isolated", [False, True])
+@pytest.mark.parametrize("has_id", [False, True])
+def test_a_clone_replaces_neither_a_running_nor_a_restarting_member(has_id, is_isolated, seed):
+    cluster = small(3, seed=seed)
+    member, *peers = cluster.nodes
+    start_copy(cluster, member, has_id=has_id, is_isolated=is_isolated)
+    assert holds_place(member, peers)
+    for stop in (member.crash, lambda: cluster.leave(member, for_good=False)):
+        stop()
+        run(cluster, 6000)
+        assert holds_place(member, peers)
+        member.start()
+        run(cluster, 3000)
+        assert holds_place(member, peers) and member.m.announced
+
+
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_a_crashed_member_may_start_at_another_address(is_isolated):
+    cluster = small(3)
+    member, *peers = cluster.nodes
+    member.crash()
+    assert holds_place(start_copy(cluster, member, has_id=True, is_isolated=is_isolated), peers)
+
+
+@pytest.mark.parametrize("has_map", [False, True])
+def test_a_waiting_node_replaces_a_member_that_was_removed(has_map):
+    cluster = small(3)
+    member, *peers = cluster.nodes
+    new = start_copy(cluster, member, has_id=False)
+    new.m.own.has_map = has_map
+    cluster.leave(member, for_good=not has_map)
+    run(cluster, 6000)
+    assert holds_place(new, peers)
 
 
 def test_an_old_copy_of_the_data_directory_is_noticed():
