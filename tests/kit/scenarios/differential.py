@@ -119,7 +119,7 @@ def _with_shortest_scores(reply: Frame) -> Frame:
     return Frame(reply.kind, [cursor, Frame(page.kind, words)])
 
 
-def differences(group: list[Step], ours: list[Frame], theirs: list[Frame], *, is_on_disk: bool) -> Iterator[str]:
+def differences(group: list[Step], ours: list[Frame], theirs: list[Frame]) -> Iterator[str]:
     rows = list(zip(group, ours, theirs, strict=True))
     if len(group) > 1 and isinstance(ours[-1].value, list) and isinstance(theirs[-1].value, list):
         rows[-1:] = zip(group[1:-1], ours[-1].value, theirs[-1].value, strict=True)
@@ -127,8 +127,8 @@ def differences(group: list[Step], ours: list[Frame], theirs: list[Frame], *, is
         our, their = said, wanted
         if their.kind == said.kind == "-" and b" script: on @" in their.value:  # Valkey 9.1 omits the name
             our = Frame("-", SCRIPT_NAME.sub(b" script: on @", said.value))
-        if is_on_disk and step.args[0].lower() == b"zscan" and our.kind == their.kind == "*":
-            our, their = _with_shortest_scores(our), _with_shortest_scores(their)  # loading encodes a value anew
+        if step.args[0].lower() == b"zscan" and our.kind == their.kind == "*":
+            our, their = _with_shortest_scores(our), _with_shortest_scores(their)  # a copied value is encoded anew
         if not same(our, their, Rule.CONTENT if step.rule is Rule.EXACT else step.rule):
             if step.rule is Rule.UNORDERED and isinstance(our.value, list) and isinstance(their.value, list):
                 extra = [one for one in our.value if one not in their.value]
@@ -180,10 +180,10 @@ class Run:
         self._running = list(stage.cluster.nodes)
         self.problems: list[str] = []
         self.commands = 0
-        self._is_on_disk = "datastore_engine" in stage.cluster.nodes[0].conf
+        is_on_disk = "datastore_engine" in stage.cluster.nodes[0].conf
         with Resp(bare.host, bare.port) as theirs, self._cluster.nodes[0].connect(30) as ours:
             known = {name.lower() for name in theirs.call("COMMAND", "LIST")}
-            self._pipelines = Pipelines(seed, known, is_on_disk=self._is_on_disk)
+            self._pipelines = Pipelines(seed, known, is_on_disk=is_on_disk)
             for client in (ours, theirs):
                 assert client.call("FUNCTION", "LOAD", LIBRARY) == b"dual"
                 many(client, [(b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS])
@@ -263,7 +263,7 @@ class Run:
         for place, group in enumerate(groups):
             end = at + len(group)
             assert ours[end - 1] not in DOCUMENTED, group
-            for problem in differences(group, ours[at:end], theirs[at:end], is_on_disk=self._is_on_disk):
+            for problem in differences(group, ours[at:end], theirs[at:end]):
                 before = [f"{one[0].args!r:.200}" for one in groups[max(place - 3, 0) : place]]
                 self.problems.append("\n    after ".join([problem, *reversed(before)]))
             at = end
