@@ -50,7 +50,7 @@ NOT_IN_SCRIPTS = ("script", "eval", "fcall", "function", "bl", "br", "bz", "xrea
 class Pipelines:
     """An endless source of pipelines. `known` has the commands of the server."""
 
-    def __init__(self, seed: int, known: set[bytes], *, is_on_disk: bool = False) -> None:
+    def __init__(self, seed: int, known: set[bytes]) -> None:
         rows = [row for row in (*WIDE_ROWS, *NEWER_ROWS) if row.group != "tools" and row.name.lower().encode() in known]
         rows += [Row("any", "KEYS", "*", Rule.UNORDERED, 1, True), Row("any", "PUBLISH", "field value", fixed=True)]
         self._mix = mix = CommandMix(seed, b"k:", ALL_GROUPS, more=rows)  # is_comparable looks for ":hll:"
@@ -60,8 +60,8 @@ class Pipelines:
             "writing": lambda: rng.choice(WRITING_SCRIPTS),
             "sha": lambda: name_of(rng.choice(WRITING_SCRIPTS)),
         }
-        # A disk store has no object in memory whose references it could count.
-        self._steps = (one for one in mix if is_comparable(one) and not (is_on_disk and b"REFCOUNT" in one.args))
+        # The log's transaction holds a reference to each value that it has set, and a disk store counts none.
+        self._steps = (one for one in mix if is_comparable(one) and b"REFCOUNT" not in one.args)
         self._queued = (one for one in self._steps if one.args[0].lower() not in (*NOT_QUEUED, b"publish"))
 
     def next(self, size: int, *, has_watches: bool = True) -> list[list[Step]]:
@@ -180,10 +180,9 @@ class Run:
         self._running = list(stage.cluster.nodes)
         self.problems: list[str] = []
         self.commands = 0
-        is_on_disk = "datastore_engine" in stage.cluster.nodes[0].conf
         with Resp(bare.host, bare.port) as theirs, self._cluster.nodes[0].connect(30) as ours:
             known = {name.lower() for name in theirs.call("COMMAND", "LIST")}
-            self._pipelines = Pipelines(seed, known, is_on_disk=is_on_disk)
+            self._pipelines = Pipelines(seed, known)
             for client in (ours, theirs):
                 assert client.call("FUNCTION", "LOAD", LIBRARY) == b"dual"
                 many(client, [(b"SCRIPT", b"LOAD", text) for text in WRITING_SCRIPTS])
