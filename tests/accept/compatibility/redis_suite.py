@@ -129,7 +129,7 @@ def six_nodes() -> Iterator[Target]:
 def follower() -> Iterator[Target]:
     with cluster_of("1x3", admin_commands="true") as cluster:
         leader = cluster.leader_of(b"")
-        other, chosen = (node for node in cluster.nodes if node is not leader)
+        chosen, other = (node for node in cluster.nodes if node is not leader)
         logged = len(chosen.log())
         yield Target(chosen.host, CLIENT_PORT, (leader.host, other.host))
         if "this node is the leader" in chosen.log()[logged:]:

@@ -281,3 +281,19 @@ def test_a_cursor_that_no_node_has_given_gets_the_reply_of_one_server(cluster, c
     asked = [("HSET", "h", "f", "v"), scan, ("MULTI",), scan, ("DEL", "h"), ("EXEC",)]
     with BareStore() as store, Resp(store.host, store.port) as bare, cluster.nodes[0].connect(30) as client:
         assert repr(many(client, asked)) == repr(many(bare, asked))
+
+
+def test_a_flush_invalidates_once(cluster):
+    node, everything = leader_first(cluster)[1], [b"message", b"__redis__:invalidate", None]
+    with node.connect(30) as listener, node.connect(30) as client:
+        number = listener.call("CLIENT", "ID")
+        listener.call("SUBSCRIBE", "__redis__:invalidate")
+        assert client.call("CLIENT", "TRACKING", "ON", "REDIRECT", number) == b"OK"
+
+        def after_a_flush():
+            assert many(client, [("FLUSHDB",), ("WAIT", 2, 30_000)]) == [b"OK", 2]
+            listener.send("PING")
+            return list(iter(listener.reply, [b"pong", b""]))
+
+        assert everything in after_a_flush()  # a busy machine can cause further ones before the first flush
+        assert after_a_flush() == [everything]

@@ -38,6 +38,7 @@ class TrackedClients:
         self._changes = ChangedKeys(context, store, self._changed, self._changed_everywhere)
         self._own = OwnWrites()
         self._clients: set[Session] = set()
+        self._flushed: set[Session] = set()  # told of a flush, and they have cached nothing since
         self._prefixes: dict[Session, tuple[bytes, ...]] = {}
         self._readers: OrderedDict[bytes, set[int]] = OrderedDict()  # key -> client ids, including closed ones
         self._read_afar: set[bytes] = set()  # the keys that may have been read from another rack
@@ -45,7 +46,7 @@ class TrackedClients:
         self._keys_bytes = 0
         self._keys_most = 0  # 0: unlimited
         context.broadcasts.handlers |= {"has_client": self._sessions.__contains__, "invalid": self._on_redirected}
-        context.broadcasts.handlers["flushing"] = lambda: self._changed(None)
+        context.broadcasts.handlers["flushing"] = self._on_flushing
         self.handlers: Handlers = {
             "client|tracking": lambda session, words: Later(self._switch(session, words[2].lower(), words[3:])),
             "client|caching": _caching,
@@ -80,6 +81,7 @@ class TrackedClients:
     def forget(self, session: Session) -> None:
         session.tracking = None
         self._clients.discard(session)
+        self._flushed.discard(session)
         self._prefixes.pop(session, None)
         self._changes.gathers = bool(self._prefixes)
         if not self._clients:
@@ -127,6 +129,7 @@ class TrackedClients:
         if session.conn is not None:
             session.tracking = tracking
             self._clients.add(session)
+            self._flushed.discard(session)
             if tracking.prefixes:
                 self._prefixes[session] = tracking.prefixes
                 self._changes.gathers = True
@@ -134,6 +137,7 @@ class TrackedClients:
 
     def _remember(self, session: Session, row: Command, keys: list[bytes]) -> None:
         reader, leads = session.id, self._context.conversations.leads
+        self._flushed.discard(session)
         is_at_lead = row.session == "desk" or session.queued or session.is_watching
         for key in keys:
             if session.read_consistency is not Consistency.DC_ONE or (
@@ -151,12 +155,19 @@ class TrackedClients:
         while self._keys_bytes + ENTRY_BYTES * self._items > KEPT_BYTES or 0 < self._keys_most < len(self._readers):
             self._call_back(next(iter(self._readers)))
 
+    def _on_flushing(self) -> None:
+        """Each replica will report this flush too. With BCAST or NOLOOP, a client may cache keys without a read."""
+        self._flushed.clear()
+        self._changed(None)
+        readers = self._clients - self._prefixes.keys()
+        self._flushed = {one for one in readers if one.tracking and b"noloop" not in one.tracking.flags}
+
     def _changed(self, keys: Keys, is_from_afar: bool = False) -> None:
         if keys is None:
             self._readers.clear()
             self._read_afar.clear()
             self._items = self._keys_bytes = 0
-            for session in list(self._clients):
+            for session in self._clients - self._flushed:
                 self._tell(session, None)
             return
         for key in filter((self._read_afar if is_from_afar else self._readers).__contains__, keys):
