@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from tests.bench import bullmq, clusters, growth, kvrocks, measure, memcached, peers, report
+from tests.bench import bullmq, celery_load, clusters, growth, kvrocks, measure, memcached, peers, report
 from tests.bench.measure import Contender
 from tests.bench.scenarios import SCENARIOS, Part, Scenario
 
@@ -128,6 +128,8 @@ def main(argv: list[str] | None = None) -> int:
     if any(load.name == bullmq.LINE for load in scenario.loads) and not bullmq.install():
         print(f"{bullmq.LINE} is left out: it needs Node.js and npm")
         scenario = scenario.with_loads(f"^(?!{bullmq.LINE})")
+    if any(load.name == celery_load.LINE for load in scenario.loads):
+        celery_load.install()
     found = bench(scenario, options.rounds, options.quick, options.json, only, options.starts)
     missed = any(goal["met"] is False for goal in found["goals"])
     return 1 if options.judge and missed else 0

@@ -17,7 +17,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tests.bench import bullmq
+from tests.bench import bullmq, celery_load
 
 VALUE_BYTES = 32
 KEYSPACE = 10_000
@@ -99,6 +99,8 @@ def command_of(host: str, port: int, load: Load, requests: int, line: str) -> li
     """How one generator is called."""
     if line == bullmq.LINE:
         return bullmq.command_of(host, port, load.clients, requests)
+    if line == celery_load.LINE:
+        return celery_load.command_of(host, port, load.clients, requests)
     if " ; " in line:
         numbers = map(str, (port, load.clients, requests, load.keyspace))
         return [sys.executable, "-m", "tests.bench.transactions", host, *numbers, line]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
-from tests.bench import bullmq
+from tests.bench import bullmq, celery_load
 from tests.bench.clusters import NODE, REDIS_REPLICAS, Layout
 from tests.bench.redis_benchmark import KEYSPACE, Load
 from tests.bench.relay import RELAY
@@ -103,6 +103,7 @@ REPLICATED_LOADS = (
     *(Load(f"{name} at a follower", name, 50, 1, 60_000, 20_000, first_place=1) for name in ("SET", "INCR")),
     *(replace(load, clients=50, places=1, requests=20_000, quick_requests=8_000) for load in TOGETHER_LOADS[1:4]),
     Load(bullmq.LINE, "", 50, 1, 3_000, 1_000, (bullmq.LINE,)),
+    Load(celery_load.LINE, "", 8, 1, 3_000, 1_000, (celery_load.LINE,)),
 )
 FRAMEWORK_LOADS = tuple(load.name for load in REPLICATED_LOADS if load.lines)
 
