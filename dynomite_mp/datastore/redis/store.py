@@ -10,6 +10,7 @@ from dynomite_mp.datastore.redis import elements
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
+from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
@@ -54,7 +55,8 @@ class RedisStore:
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
         self.address = options.address
         self._own_clock = OwnClock(options)
-        self._transactions = Transactions(shard, self._own_clock)
+        self._fence = Fence(shard, is_external=options.is_external)
+        self._transactions = Transactions(shard, self._own_clock, self._fence)
         self._owns = owns
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
@@ -128,6 +130,7 @@ class RedisStore:
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
         yield from self._own_clock.open()
+        yield from self._fence.close_older_connections()
         yield from self._transactions.note_counts()
         stored = yield from self._transactions.read_record()
         return stored and record_in(stored, self._owns)

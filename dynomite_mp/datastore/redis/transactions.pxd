@@ -11,7 +11,7 @@ cdef object Exchange, NULLS, request_of
 
 @cython.final
 cdef class Transactions:
-    cdef object _own_clock, _databases, _record, _counts
+    cdef object _own_clock, _fence, _databases, _record, _counts
     cdef bytes _watch, _end
     cdef public bytes key
     cdef int _protocol

@@ -17,6 +17,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, Step, with_refusals
+from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
@@ -68,7 +69,8 @@ def trouble(reply: bytes) -> DatastoreTrouble:
 class Transactions:
     """Of one connection, which has database 0 selected between two exchanges."""
 
-    def __init__(self, shard: str, own_clock: OwnClock) -> None:
+    def __init__(self, shard: str, own_clock: OwnClock, fence: Fence) -> None:
+        self._fence = fence
         self._own_clock = own_clock
         self.key = RESERVED + shard.encode()
         self._watch = request(b"WATCH", self.key)
@@ -239,6 +241,7 @@ class Transactions:
     def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
         """The same as one script, which also runs when the datastore is full. `may_flush`: this transaction may have
         removed the record itself."""
+        yield from self._fence.name_connection()
         steps, missing = yield from self._screened(steps)
         self.is_full, self.full_checks = True, FULL_CHECKS
         storing = self._storing(record, b"XX") if self._has_record and not may_flush else self._storing(record)

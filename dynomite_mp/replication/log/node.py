@@ -320,7 +320,7 @@ class LogNode:
         for one in self.coordinators:
             if not one.is_idle:
                 self.peers.note_awaited([one.leader] if one.leader else one.shard.members)
-        targets, probed = self._pace.plan(env.now_ms, statuses, env.clock_jumps)
+        targets, probed = self._pace.plan(env.now_ms, statuses, env.wall_us() - env.monotonic_us())
         self._send_heartbeats(targets, statuses)
         for member in probed:
             self._host.send(member, frame_of(self._me, []))

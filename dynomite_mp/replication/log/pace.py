@@ -6,6 +6,7 @@ is answered with a heartbeat at once.
 
 Invariants:
 - news goes to every node at once;
+- a step of the clock renews all samples that the peers have of it, because they compute timestamps from those;
 - a slow peer loses its route only if it leaves a probe unanswered, closes its connection, or no longer hears this node;
 - a peer that a request waits for is probed with every heartbeat, so it fails as soon as a replica would.
 """
@@ -21,6 +22,7 @@ DUE: Final = 0.9
 SLOW: Final = 19.9
 OVERDUE: Final = 1.9
 ANSWER: Final = 3.9  # with the wait for the first probe, this is `silence_ms`
+STEP_US: Final = 2000  # a smaller change of the wall clock is noise
 
 
 class Pace:
@@ -28,11 +30,17 @@ class Pace:
         self._peers = peers
         self._heartbeat_ms = heartbeat_ms
         self._told: object = None
+        self._offset_us, self._stepped_ms = 0, 0.0
 
-    def plan(self, now_ms: float, statuses: Mapping[str, Status], clock_jumps: int) -> tuple[list[str], list[str]]:
-        """Return the nodes that get a heartbeat now, and those that also get a probe."""
+    def plan(self, now_ms: float, statuses: Mapping[str, Status], offset_us: int) -> tuple[list[str], list[str]]:
+        """Return the nodes that get a heartbeat now, and those that also get a probe. `offset_us` is this node's wall
+        clock minus its monotonic clock."""
         peers, beat_ms = self._peers, self._heartbeat_ms
-        before, self._told = self._told, (peers.hears, peers.hears_directly, standing_of(statuses), clock_jumps)
+        if abs(offset_us - self._offset_us) > STEP_US:
+            self._offset_us, self._stepped_ms = offset_us, now_ms
+        if now_ms < self._stepped_ms + CLOCK_SAMPLES * beat_ms:
+            peers.note_awaited(peers.hears_directly)
+        before, self._told = self._told, (peers.hears, peers.hears_directly, standing_of(statuses), self._offset_us)
         has_news = before != self._told
         peers.changes += has_news
         overdue = self._overdue(now_ms)

@@ -4,6 +4,7 @@ import contextlib
 import subprocess
 
 import pytest
+import redis
 
 from tests.e2e.log.stage import leader_first, log_stage
 from tests.e2e.recovery.test_lost_disks import kill
@@ -43,7 +44,9 @@ def test_a_leader_is_elected_although_a_vote_takes_longer_to_store_than_a_peer_m
         mark.unlink()
 
 
-def test_replicas_replace_connections_on_which_their_datastores_never_answer():
+@pytest.fixture
+def proxied():
+    """Yield a cluster, and the proxies between its nodes and their external datastores."""
     proxies = []
     with contextlib.ExitStack() as stack:
 
@@ -57,6 +60,30 @@ def test_replicas_replace_connections_on_which_their_datastores_never_answer():
                 node.conf["servers"] = ["{}:{}:1".format(*proxies[-1].address)]
 
         with log_stage(prepare=prepare, **QUORUM) as stage:
-            for proxy in proxies:
-                proxy.abandon()
-            wait_written(stage.cluster.nodes[0])
+            yield stage.cluster, proxies
+
+
+def test_replicas_replace_connections_on_which_their_datastores_never_answer(proxied):
+    cluster, proxies = proxied
+    for proxy in proxies:
+        proxy.abandon()
+    wait_written(cluster.nodes[0])
+
+
+def test_a_full_datastore_does_not_execute_a_late_write_of_a_replaced_connection(proxied):
+    cluster, proxies = proxied
+    leader, follower, _ = leader_first(cluster)
+    proxy = proxies[cluster.nodes.index(follower)]
+    with leader.connect(30) as client, redis.Redis(*proxy.target) as store:
+        assert client.call("RPUSH", "list", "a") == 1
+        wait_for(lambda: store.exists("list"), 45, "the first write")
+        store.config_set("maxmemory", 1)
+        proxy.hold(b"$1\r\n3\r\n$5\r\nRPUSH")  # as arguments of the script that a full datastore gets
+        assert client.call("RPUSH", "list", "b") == 2
+        assert proxy.has_held.wait(45)
+        wait_for(lambda: store.llen("list") == 2, 45, "the write on a new connection")
+        proxy.release()
+        assert proxy.has_released.wait(45)
+        assert client.call("RPUSH", "list", "c") == 3
+        wait_for(lambda: store.lindex("list", -1) == b"c", 45, "the last write")
+        assert store.lrange("list", 0, -1) == [b"a", b"b", b"c"]

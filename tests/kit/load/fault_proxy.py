@@ -7,6 +7,7 @@ with FaultProxy((host, port)) as proxy:        # runs on a thread of its own
     proxy.flip_reply_byte(after_bytes=1000)    # once: one wrong byte in what the client receives
     proxy.drop_reply_bytes(count=5)            # once: bytes that never arrive
     proxy.abandon()                            # the open connections drop all data, and new ones work
+    proxy.hold(b"LPOP")                        # once: such a request waits for `proxy.release()`
     proxy.cut()                                # reset all connections
 """
 
@@ -39,6 +40,9 @@ class FaultProxy:
         self._mutate_at = 0
         self._writers: set[asyncio.StreamWriter] = set()
         self._abandoned: set[asyncio.StreamWriter] = set()
+        self._held_text = b""
+        self._released = asyncio.Event()
+        self.has_held, self.has_released = threading.Event(), threading.Event()
         self._loop = asyncio.new_event_loop()
         self._ready = threading.Event()
         self._thread = threading.Thread(target=self._run, name="fault proxy", daemon=True)
@@ -62,6 +66,13 @@ class FaultProxy:
     def abandon(self) -> None:
         """Drop all further data of the open connections, without closing them."""
         self._abandoned = self._writers.copy()
+
+    def hold(self, text: bytes) -> None:
+        """Delay the next chunk of requests that has this text, even if its client closes the connection."""
+        self._held_text = text
+
+    def release(self) -> None:
+        self._loop.call_soon_threadsafe(self._released.set)
 
     def cut(self) -> None:
         """Reset every connection there is now."""
@@ -89,6 +100,11 @@ class FaultProxy:
             while data := await reader.read(CHUNK_BYTES):
                 if writer in self._abandoned:
                     continue
+                if self._held_text and self._held_text in data and not replies:
+                    self._held_text = b""
+                    self.has_held.set()
+                    await self._released.wait()
+                    self._loop.call_soon(self.has_released.set)
                 while self.stalled:
                     await asyncio.sleep(0.01)
                 if self.delay_s:

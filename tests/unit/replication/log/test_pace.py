@@ -72,3 +72,15 @@ def test_a_clock_that_jumps_is_news(world):
     _, leader, outsider = cast(world)
     outsider.clock_offset_us += 60_000_000
     assert world.run(0.2, lambda: leader.node.clock_skews_us().get(outsider.member))
+
+
+@pytest.mark.parametrize("step_ms", [800, -800])
+def test_overwrites_keep_their_order_after_a_step_of_the_leaders_clock_within_the_skew_limit(world, step_ms):
+    shard, leader, _ = cast(world)
+    outsiders = [machine for member, machine in world.machines.items() if member not in shard.members]
+    leader.clock_offset_us += step_ms * 1000
+    world.run(0.3)
+    for number, machine in enumerate([leader, *outsiders] * 20):
+        timed(machine, "SET", "k", number)
+        world.run(0.05)
+        assert timed(leader, "GET", "k")[0] == b"%d" % number
