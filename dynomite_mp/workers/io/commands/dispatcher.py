@@ -36,14 +36,14 @@ from dynomite_mp.workers.io.commands.info import Info
 from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
 from dynomite_mp.workers.io.commands.monitor_pause import MonitorPause
-from dynomite_mp.workers.io.commands.newer_commands import NewerCommands
+from dynomite_mp.workers.io.commands.newer_commands import NEWER_LENGTHS, NewerCommands
 from dynomite_mp.workers.io.commands.outside import Outside
 from dynomite_mp.workers.io.commands.roles import Roles
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
 from dynomite_mp.workers.io.commands.scripts import Scripts
 from dynomite_mp.workers.io.commands.sentinel import Sentinel
 from dynomite_mp.workers.io.commands.sentinel_port import SentinelPort
-from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.commands.sessions import Queued, Session, Sessions
 from dynomite_mp.workers.io.commands.slow_log import SlowLog
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
 from dynomite_mp.workers.io.commands.transactions import Transactions
@@ -276,6 +276,8 @@ class Dispatcher:
 
     def _dispatch(self, session: Session, row: Command, words: list[bytes]) -> Verdict:
         if session.queued and row.name not in NEVER_QUEUED:
+            if len(words) in NEWER_LENGTHS.get(row.name, ()):
+                return Later(self._queue_newer(session, session.queued, row, words))
             return self._transactions.queue(session.queued, row, words)
         if isinstance(row, Described):
             return self._newer.carry_out(row, words)
@@ -288,6 +290,13 @@ class Dispatcher:
             if isinstance(verdict, Instead):
                 return Later(self.context.at_leader(session, verdict.request))
         return verdict
+
+    async def _queue_newer(self, session: Session, queued: Queued, row: Command, words: list[bytes]) -> bytes:
+        """Redis checks a command's arity when it queues the command, and not at EXEC."""
+        if await self._newer.has_older_arity(row):
+            session.note_refusal()
+            return WRONG_ARITY % row.name.encode()
+        return self._transactions.queue(queued, row, words)
 
     async def _reply_to(self, session: Session, row: Command, words: list[bytes]) -> bytes:
         """Execute a command as if the client had just sent it, and return the reply."""

@@ -7,17 +7,24 @@ repaired afterwards (transactions.Done).
 
 import asyncio
 import math
+import sys
 from typing import Final
 
 from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.key_specs import Described, described
-from dynomite_mp.protocol.redis.replies import error_line, is_error
+from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext, Instead, Verdict
 
 KNOWN_S: Final = 60.0  # a module may have been loaded by then
 REFUSED_S: Final = 1.0
+NEWER_LENGTHS: Final = {
+    **dict.fromkeys(("zrank", "zrevrank"), range(4, sys.maxsize)),
+    **dict.fromkeys(("command|getkeys", "command|getkeysandflags"), range(3, 4)),
+}
+"""The numbers of words that the command table allows, and Redis 7.0 does not."""
 
 
 class NewerCommands:
@@ -48,6 +55,12 @@ class NewerCommands:
                 parser = DIALECTS[context.config.data_store].replies()
                 parser.feed(reply)
                 self.rows = described(parser.gets())
+
+    async def has_older_arity(self, row: Command) -> bool:
+        """If the datastore does not tell, the table counts."""
+        reply = await self._context.ask_datastore(None, b"COMMAND", b"INFO", row.name)
+        description = [] if is_error(reply) else [one for found in elements_of(reply) for one in elements_of(found)]
+        return len(description) > 1 and description[1] != b":%d\r\n" % row.arity
 
     def carry_out(self, row: Described, words: list[bytes]) -> Verdict:
         if self._context.conversations.has_older_nodes:
