@@ -75,7 +75,7 @@ proc ::redis::__dispatch__ {id method args} {
         {^(debug (reload|loadaof|digest|object|htstats)|save |bgsave |bgrewriteaof )} {
             call_aside $::host wait 2 0
         }
-        {^m?get } {
+        {^(m?get|set) } {
             if {[string match *tracking* $::curfile]} {call_aside $::host wait 2 0}
         }
     }
