@@ -6,6 +6,7 @@ and a transaction whose watch is unknown answers null.
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Final
 
 from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
@@ -21,12 +22,13 @@ WATCHES_MOST: Final = 65536
 WATCH_MS: Final = 600_000  # the client's node may have gone without a word
 EXPIRY_MARGIN_MS: Final = 50  # a watched key that expires this soon may expire before the transaction runs
 NONE: Final = b":0\r\n"
+ZADD_OPTIONS: Final = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"})
 UNCHANGED_IF: Final[dict[bytes, Callable[[list[bytes], bytes, bool], bool]]] = {
     **dict.fromkeys((b"del", b"unlink", b"ltrim", b"flushdb", b"flushall"), lambda _words, _reply, exists: not exists),
     **dict.fromkeys((b"sadd", b"srem", b"pfadd"), lambda _words, reply, _exists: reply == NONE),
     **dict.fromkeys(
         (b"zadd", b"geoadd"),
-        lambda words, reply, exists: reply == NONE and not (exists and {b"nx", b"ch"}.isdisjoint(words[2:5])),
+        lambda words, reply, exists: reply == NONE and not (exists and {b"nx", b"ch"}.isdisjoint(_options(words))),
     ),
     # To WATCH, the consumer groups are no part of a stream.
     **dict.fromkeys((b"xack", b"xclaim", b"xgroup", b"xreadgroup", b"xsetid"), lambda _words, _reply, exists: exists),
@@ -112,6 +114,11 @@ class Watches:
     def forget_old(self, now_ms: int) -> None:
         while self._watches and next(iter(self._watches.values())).since_ms < now_ms - WATCH_MS:
             self.end(next(iter(self._watches)), now_ms)
+
+
+def _options(words: list[bytes]) -> Iterable[bytes]:
+    """Return the options of a ZADD or GEOADD. They end at the first number, so a member is never taken for one."""
+    return takewhile(ZADD_OPTIONS.__contains__, words[2:])
 
 
 def _name_of(write: Write) -> bytes:

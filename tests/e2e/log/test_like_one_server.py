@@ -57,11 +57,13 @@ def test_a_write_before_watch_aborts_nothing(cluster, place):
         (("DEL", "none"), False), (("LTRIM", "none", 0, 0), False), (("SUNIONSTORE", "other", "set"), False),
         (("COPY", "set", "other"), False), (("ZADD", "zset", "NX", 2, "a"), False), (("PFADD", "hll", "a"), False),
         (("ZADD", "zset", 2, "a"), True), (("DEL", "set"), True), (("COPY", "set", "none"), True),
+        (("ZADD", "zset", 2, "nx"), True), (("ZADD", "zset", "GT", 2, "CH"), True),
+        (("GEOADD", "zset", 8, 47, "CH"), True), (("ZADD", "zset", "XX", "CH", 1, "CH"), False),
     ],
 )  # fmt: skip
 def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
     with cluster.nodes[1].connect(30) as client:
-        many(client, [("SADD", "set", "a"), ("ZADD", "zset", 1, "a"), ("PFADD", "hll", "a")])
+        many(client, [("SADD", "set", "a"), ("ZADD", "zset", 1, "a", 1, "nx", 1, "CH"), ("PFADD", "hll", "a")])
         reply = many(client, [("WATCH", "none", "set", "zset", "hll"), words, ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1]
     assert reply == (None if is_change else [1])
 
