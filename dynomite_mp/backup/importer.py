@@ -221,7 +221,7 @@ class Importer:
             has_worked = [replay.step() for replay in replays]
             while unreached and all(one.offset >= offset for one, offset in zip(replays, unreached[0][1], strict=True)):
                 unreached.popleft()
-            if is_last and not unreached:
+            if is_last and not unreached and not any(replay.awaits_flush for replay in replays):
                 return self._refuse_stale_sources()
             behind = zip(replays, unreached[-1][1], strict=True) if unreached else ()
             self._progress.details = {

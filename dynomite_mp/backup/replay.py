@@ -14,11 +14,12 @@ Invariants:
 - A command is sent only if the cluster has all of its keys as the source had them just before that command. The
   cluster expires keys by its own clock, so it may have lost a key that the source still had. So a batch first reads the
   time to live of each key that has had an expiry. If the key was absent or about to expire, it is copied afterwards.
+- A copy uses only values from the history that the spool receives, so none from a source that has restarted.
+- A copy does not delete the keys of a flush. They stay until the stream reaches that flush, which may be refused.
 - With --merge, a key belongs to the cluster until the import has overwritten it. No command builds on such a key or
   deletes it. It is copied by value, if the source has it.
 """
 
-import functools
 import itertools
 import math
 import time
@@ -29,10 +30,12 @@ import hiredis
 
 from dynomite_mp.backup.checkpoint import Checkpoint, Name
 from dynomite_mp.backup.connection import Words, is_error
+from dynomite_mp.backup.flushes import READ_BYTES, Flushes
 from dynomite_mp.backup.load import Loader
 from dynomite_mp.backup.rdb_file import Batch
+from dynomite_mp.backup.replica import RECONNECT_S
 from dynomite_mp.backup.servers import RedisServer
-from dynomite_mp.backup.source import Source, slot_of
+from dynomite_mp.backup.source import RECONNECTS, Source, slot_of
 from dynomite_mp.backup.spool import Spool
 from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.errors import BackupError
@@ -41,7 +44,7 @@ from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element
 from dynomite_mp.protocol.redis.request_writer import request_of
 
-READ_BYTES: Final = 256 * 1024
+SPOOL_WAIT_S: Final = 0.001
 BATCH_COMMANDS: Final = 5000
 COPIED_AT_ONCE: Final = 64
 CLOCK_MARGIN_MS: Final = 1000
@@ -112,7 +115,13 @@ class Replay:
         self._parser = hiredis.Reader()
         self._copied = checkpoint.copied(source.name)  # in the order of their offsets
         self._failures = self._target.tally.failed.count
+        self._flushes = Flushes(spool.read)
         self._copy((database, key) for database, key in in_doubt)
+
+    @property
+    def awaits_flush(self) -> bool:
+        """Whether a copy may have left keys to a flush that the stream has not reached."""
+        return self._flushes.end > self.offset
 
     def step(self) -> bool:
         """Apply the next batch. Return False if the spool has nothing new."""
@@ -305,7 +314,7 @@ class Replay:
             grouped = itertools.groupby(ordered[at : at + COPIED_AT_ONCE], group_of)
             groups = [(database, [key for _, key in group]) for (database, _), group in grouped]
             clock, options = self._loader.now_ms, self._loader.options
-            found = self._source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups, clock=clock))
+            found = self._fetch(groups)
             entries = options.selected([entry for batch, _ in found for entry in batch], clock())
             if options.merges:
                 self._checkpoint.add_imported((entry.database, entry.key) for entry in entries if entry.dump)
@@ -316,6 +325,27 @@ class Replay:
                 for name in copied:
                     self._copied.pop(name, None)
                     self._copied[name] = offset
+
+    def _fetch(self, groups: list[tuple[int, list[bytes]]]) -> list[tuple[Batch, int]]:
+        """Read keys with their offsets. Leave out those of a database that is found to be flushed."""
+
+        def read(server: RedisServer) -> tuple[list[tuple[Batch, int]], str]:
+            return server.fetch_at_offsets(groups, self._loader.now_ms), server.info("replication")["master_replid"]
+
+        spool, wait = self._spool, self._loader.progress.wait
+        for _ in range(RECONNECTS):
+            found, history = self._source.ask(read)
+            last_absent = max((offset for batch, offset in found if not all(one.dump for one in batch)), default=0)
+            while history == spool.replication_id and not spool.has_received(last_absent):
+                wait(SPOOL_WAIT_S)
+            if history == spool.replication_id:
+                self._flushes.search(self.offset, self._database, last_absent)
+                return [pair for pair in found if self._flushes.end_in(pair[0][0].database) <= self.offset]
+            wait(RECONNECT_S)  # after a failover the spool gets the new id, and after a restart it fails
+            spool.check()
+        raise BackupError(
+            f"{self._source.server.connection.name} leads to several servers", "name one server by its own address"
+        )
 
     def _apply_without_keys(self, name: bytes, words: list[bytes], end: int) -> None:
         options = self._loader.options

@@ -35,7 +35,7 @@ class Spool(threading.Thread):
         self._stopping = threading.Event()
         self._error: BaseException | None = None
         origin = json.loads(self._origin.read_text()) if self._origin.exists() else ("", 0)
-        self._replication_id, self.snapshot_offset = str(origin[0]), int(origin[1])
+        self.replication_id, self.snapshot_offset = str(origin[0]), int(origin[1])
         self._starts = sorted(int(path.name.removeprefix("stream-")) for path in directory.glob("stream-*"))
         self._end = applied or self.snapshot_offset
         self._drop_unusable_files()
@@ -61,6 +61,10 @@ class Spool(threading.Thread):
         """Raise the error that has ended the thread."""
         if self._error is not None:
             raise self._error
+
+    def has_received(self, offset: int) -> bool:
+        self.check()
+        return self._end >= offset
 
     def read(self, offset: int, most: int) -> bytes:
         """Return stored bytes from this offset on."""
@@ -93,15 +97,15 @@ class Spool(threading.Thread):
             self._error = error
 
     def _synchronise(self, replica: Replica) -> None:
-        if self._replication_id:
-            replica.resume(self._replication_id, self._end)
+        if self.replication_id:
+            replica.resume(self.replication_id, self._end)
         else:
             replica.start(wants_stream=True)
             write_file(self.snapshot, map(self._counted, replica.snapshot()))
             self.snapshot_offset = self._end = replica.offset
-        if replica.replication_id != self._replication_id:
+        if replica.replication_id != self.replication_id:
             write_file(self._origin, [json.dumps([replica.replication_id, self.snapshot_offset]).encode()])
-            self._replication_id = replica.replication_id
+            self.replication_id = replica.replication_id
 
     def _counted(self, piece: bytes) -> bytes:
         if self._stopping.is_set():

@@ -1,5 +1,6 @@
 """An RDB file, a running Redis and a Redis Cluster are imported, and every write takes effect once."""
 
+import contextlib
 import gzip
 from pathlib import Path
 
@@ -363,6 +364,29 @@ def test_a_source_that_restarts_with_few_keys_does_not_replace_the_imported_ones
                     assert "--restart --replace" in fails(*arguments, "--until-idle", 0)
                     assert empty.call("DBSIZE") == 100
                 assert succeeds(*arguments, "--restart", "--until-idle", 0)["written"] == empty.call("DBSIZE") == 1
+
+
+@pytest.mark.parametrize("loss", ["FLUSHALL", "FLUSHDB", "restart"])
+def test_a_copy_by_value_keeps_a_key_that_the_source_has_lost(source, empty, while_following, monkeypatch, loss):
+    store, link = source
+    apply, losses = Replay._apply, [loss]
+
+    def apply_after_the_loss(replay, changes):
+        if changes and losses:
+            if losses.pop() == "restart":
+                store.stop()
+                stack.enter_context(BareStore(store.host, store.port, options=kit.NO_DELAY))
+            else:
+                link.call(loss)
+        apply(replay, changes)
+
+    monkeypatch.setattr(Replay, "_apply", apply_after_the_loss)
+    link.call("SADD", "union", "a")
+    while_following(lambda: link.call("SUNIONSTORE", "union", "union"))
+    with contextlib.ExitStack() as stack:
+        error = fails("import", url_of(store), "--until-idle", 0, *at(empty))
+    assert ("it may have restarted" if loss == "restart" else "the source was flushed") in error
+    assert empty.call("SMEMBERS", "union") == [b"a"]
 
 
 def test_a_source_that_forbids_psync_is_copied_by_scans(source, empty):
