@@ -128,8 +128,8 @@ class PlacementWatch:
             objection = (
                 f"this node serves no keys, because another process is the member {SECURITY.instance.member}:"
                 f" {peer.node.address} has reached it at {peer.profile.member_address}; if this machine is a clone,"
-                " stop this node, and add it as a new one with an empty data_dir. Otherwise stop that process, and"
-                " restart this node"
+                " stop this node, and add it as a new one with an empty data_dir. Otherwise first stop all clones of"
+                " all members, and then restart this node"
             )
         elif other is not None:
             objection = (
