@@ -7,6 +7,7 @@ from dynomite_mp.datastore.interface import MANY_COMMANDS
 from dynomite_mp.protocol.log.framing import frame_of
 from dynomite_mp.protocol.log.messages import Busy, Message, Relay
 from dynomite_mp.replication.log.bulk import Bulk
+from dynomite_mp.replication.log.pace import STEP_US
 from dynomite_mp.replication.log.peers import Peers
 from dynomite_mp.replication.log.ports import Host, Limits
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
@@ -63,9 +64,10 @@ class Environment:
         self.now_ms += min((now_us - self._read_us) / 1000, 2 * self.heartbeat_ms)
         self._read_us = now_us
         offset_us = self.wall_us() - now_us
+        if abs(offset_us - self._offset_us) > min(STEP_US, self._skew_us):  # others compute timestamps from this clock
+            self.has_update = True
         if abs(offset_us - self._offset_us) > self._skew_us:
             self.clock_jumps += 1
-            self.has_update = True
             self.peers.note_own_jump(offset_us - self._offset_us)
             if offset_us < self._offset_us:
                 self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)

@@ -79,8 +79,7 @@ def test_overwrites_keep_their_order_after_a_step_of_the_leaders_clock_within_th
     shard, leader, _ = cast(world)
     outsiders = [machine for member, machine in world.machines.items() if member not in shard.members]
     leader.clock_offset_us += step_ms * 1000
-    world.run(0.3)
     for number, machine in enumerate([leader, *outsiders] * 20):
         timed(machine, "SET", "k", number)
-        world.run(0.05)
+        world.run(0.02)
         assert timed(leader, "GET", "k")[0] == b"%d" % number
