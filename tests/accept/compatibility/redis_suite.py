@@ -72,7 +72,7 @@ proc ::redis::__dispatch__ {id method args} {
         {^debug (set-active-expire|quicklist-packed-threshold|set-disable-deny-scripts)$} {
             foreach host $::env(OTHER_NODES) {call_aside $host debug {*}$args}
         }
-        {^(debug (reload|loadaof|digest|object|htstats)|save |bgsave |bgrewriteaof )} {
+        {^(debug (reload|loadaof|digest|object|htstats)|latency histogram|save |bgsave |bgrewriteaof )} {
             call_aside $::host wait 2 0
         }
         {^(m?get|set) } {
