@@ -128,6 +128,10 @@ cdef class RedisExecutor:
         if self.calls_unknown_function(plans):
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
+        if self.watched:
+            for plan in plans:
+                if plan.watch and plan.how != transactions.WATCH:
+                    yield from self.watches.check_sizes(plan.watch, self.field_deadlines)
         entry.started_ms = self.effects.now_ms = started_ms = clock_ms()
         for plan in plans:
             entry.probe(plan.probed)
@@ -155,6 +159,10 @@ cdef class RedisExecutor:
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
             checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
             [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
+        if self.watched:
+            for plan in plans:
+                if plan.watch and plan.how == transactions.WATCH:
+                    yield from self.watches.note_sizes(plan.watch, plan.watched, self.field_deadlines)
         for work in works:
             take_results(work)
         return entry.executed

@@ -47,14 +47,29 @@ class FieldDeadlines:
     def forget_old(self) -> None:
         self._is_outdated |= self._are_in_use
 
+    def _refresh(self) -> Job[None]:
+        (sizes,) = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace"))], 2)
+        self._are_in_use, self._is_outdated = any(map(int, EXPIRING_HASHES.findall(sizes))), False
+
+    def sizes_if_in_use(self, names: Sequence[bytes]) -> Job[dict[bytes, bytes]]:
+        if self._is_outdated:
+            yield from self._refresh()
+            self.may_be_in_use = self._are_in_use
+        return (yield from self.sizes(names)) if self._are_in_use else {}
+
+    def sizes(self, names: Sequence[bytes]) -> Job[dict[bytes, bytes]]:
+        """Return the reply to HLEN for each key that has no other type."""
+        steps = [(database, request(b"HLEN", key)) for database, key in map(split_name, names)]
+        replies = yield from self._transactions.one_by_one(steps, 2)
+        return {name: reply for name, reply in zip(names, replies, strict=True) if not is_error(reply)}
+
     def checks(self, writes: Sequence[Write], operations: Iterable[Sequence[Write]]) -> Job[list[Write]]:
         """Return the checks for the end of an entry. `writes` has at least those of its writes that are CONCERNED."""
         matches = [(found, write) for write in writes if (found := CONCERNED.match(write[3]))]
         were_in_use = self._are_in_use = self._are_in_use or any(found[2] for found, _ in matches)
         self._is_outdated |= any(not found.lastindex for found, _ in matches)  # a value may bring such fields
         if self._is_outdated and (not matches or any(found.lastindex for found, _ in matches)):
-            (sizes,) = yield from self._transactions.one_by_one([(0, request(b"INFO", b"keyspace"))], 2)
-            self._are_in_use, self._is_outdated = any(map(int, EXPIRING_HASHES.findall(sizes))), False
+            yield from self._refresh()
         self.may_be_in_use = self._are_in_use or self._is_outdated
         if not (were_in_use or self._are_in_use):
             return []

@@ -1,7 +1,8 @@
 """WATCH at a shard's leader.
 
-The leader sees every write of its shard, so it needs no help from the datastore. A watch ends with the leader's term,
-and a transaction whose watch is unknown answers null.
+The leader sees every write of its shard, but no expiry. So it keeps the deadline of each watched key, and the size of
+each hash whose fields can expire. A watch ends with the leader's term, and a transaction whose watch is unknown answers
+null.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -9,6 +10,8 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final
 
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
 from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, Write
 from dynomite_mp.protocol.redis.databases import named, unaddressed
@@ -46,6 +49,7 @@ class Watch:
     keys: set[bytes] = field(default_factory=set)
     existing: set[bytes] = field(default_factory=set)
     """Those that existed at their WATCH."""
+    sizes: dict[bytes, bytes] = field(default_factory=dict)
     times: int = 0
     deadline: float = float("inf")
     has_changed: bool = False
@@ -79,6 +83,20 @@ class Watches:
                 watch.existing.add(key)
             if left_ms >= 0:
                 watch.deadline = min(watch.deadline, now_ms + left_ms)
+
+    def note_sizes(self, name: bytes, keys: Sequence[bytes], fields: FieldDeadlines) -> Job[None]:
+        """Call this after `begin`, and before the reply to WATCH."""
+        watch = self._watches.get(name.partition(b":")[0])
+        if watch and (new := [key for key in keys if key in watch.existing and key not in watch.sizes]):
+            sizes = yield from fields.sizes_if_in_use(new)
+            watch.sizes.update(sizes)
+
+    def check_sizes(self, name: bytes, fields: FieldDeadlines) -> Job[None]:
+        """Call this before `end`. As in Redis, an expired field is a change once the datastore has deleted it."""
+        watch = self._watches.get(name.partition(b":")[0])
+        if watch and watch.sizes:
+            sizes = yield from fields.sizes(list(watch.sizes))
+            watch.has_changed |= sizes != watch.sizes
 
     def end(self, name: bytes, now_ms: int) -> bool:
         """Returns whether the watch was kept here from its start, and none of its keys has changed."""

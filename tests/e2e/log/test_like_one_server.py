@@ -68,6 +68,19 @@ def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
     assert reply == (None if is_change else [1])
 
 
+def test_the_expiry_of_a_hash_field_aborts_a_transaction():
+    binary = next(one for one in servers() if differential.knows(one, b"hpexpire"))
+    transaction = [("MULTI",), ("ECHO", "done"), ("EXEC",)]
+    with differential.stage_of(binary) as stage, leader_first(stage.cluster)[1].connect(30) as client:
+        many(client, [("HSET", "h", "a", 1, "b", 1), ("HPEXPIRE", "h", 600_000, "FIELDS", 1, "a"), ("SET", "s", 1)])
+        assert many(client, [("WATCH", "h", "s"), *transaction])[-1] == [b"done"]
+        for field, left in ("a", 1), ("b", 0):
+            before = many(client, [("HPEXPIRE", "h", 2000, "FIELDS", 1, field), ("WATCH", "h"), ("HLEN", "h")])[-1]
+            assert before == left + 1
+            wait_for(lambda left=left: client.call("HLEN", "h") == left, 30)
+            assert many(client, transaction)[-1] is None
+
+
 @AT_EACH_ROLE
 def test_a_blocked_client_takes_its_keys_in_order(cluster, place):
     node = leader_first(cluster)[place]
