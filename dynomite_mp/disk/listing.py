@@ -2,7 +2,7 @@
 
 A cursor is the first 40 bits of a hash, so it stays valid across restarts and fits into a node's SCAN cursor. A page
 merges the engine's rows in a range of hashes with the changes that the engine does not have yet. The helper Valkey is
-asked about checked-out keys.
+asked about checked-out keys, and about hashes whose fields have all expired, which removes them.
 """
 
 import random
@@ -12,7 +12,7 @@ from typing import Final
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.layout import Record
-from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis import field_expiry, patterns
 from dynomite_mp.protocol.redis.replies import Error, Reply
 from dynomite_mp.protocol.redis.requests import integer_of
 
@@ -69,9 +69,11 @@ class Listing:
         stored, end = self._stored(first, count)
         unstored, end = records.unstored(first, end, count)
         found, lent = [], []
-        for head in (*records.current(stored), *unstored):
+        current = records.current(stored)
+        empty = self._empty_hashes(dict(stored), current, unstored)
+        for head in (*current, *unstored):
             record, is_due = Record.of(head[layout.ROW_BYTES :]), layout.position_of(head) < end
-            if is_due and head[: layout.ROW_BYTES] in records.lent:
+            if is_due and ((row := head[: layout.ROW_BYTES]) in records.lent or row in empty):
                 lent.append(record.key)
             elif is_due and not 0 < record.expires_ms < records.now_ms:
                 found.append((record.key, layout.TYPE_NAMES[record.kind]))
@@ -79,6 +81,13 @@ class Listing:
         lent += [key for row, key in new if row >= first and row[:4] == first[:4] and layout.position_of(row) < end]
         found += [one for one in zip(lent, self._data.loans.kinds(database, lent), strict=True) if one[1] != b"none"]
         return end % END >> SHIFT, found
+
+    def _empty_hashes(self, stored: dict[bytes, bytes], current: list[bytes], unstored: list[bytes]) -> set[bytes]:
+        """Return the rows of those heads whose records have only expired fields."""
+        records, changed = self._data.records, _timed_rows(unstored)
+        found = [(row, stored[row]) for row in _timed_rows(current)]
+        cached = zip(changed, records.get(changed, as_stored=True), strict=True)
+        return {row for row, data in (*found, *cached) if data and _is_empty(Record.of(data).value, records.now_ms)}
 
     def _stored(self, first: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], int]:
         """Read rows from the engine. Also return the hash position up to which they are complete."""
@@ -90,6 +99,15 @@ class Listing:
             if end > layout.position_of(first):
                 return own, end
             count *= 2  # all of these rows have the same cursor
+
+
+def _timed_rows(heads: Sequence[bytes]) -> list[bytes]:
+    return [head[: layout.ROW_BYTES] for head in heads if head[layout.ROW_BYTES] == layout.TIMED_HASH]
+
+
+def _is_empty(dump: bytes, now_ms: int) -> bool:
+    deadlines = field_expiry.valkey_deadlines(dump)
+    return field_expiry.valkey_field_count(dump) > 0 and all(0 < at_ms < now_ms for _, at_ms in deadlines)
 
 
 def _matching(found: Sequence[tuple[bytes, bytes]], pattern: bytes) -> list[bytes]:

@@ -9,18 +9,21 @@ commands are applied to it (`Replay`).
 
 A script's declared keys are checked out before it starts, and any other key on first use. A large hash is checked out
 only if the script needs that (script_calls.py).
+
+The expired fields of a hash are removed before a batch or a script first uses its key (expiring_fields.py).
 """
 
 import itertools
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.expiring_fields import ExpiringFields
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
@@ -30,7 +33,7 @@ from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, SELECT, Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
-from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
+from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 
 LOAN_COST: Final = 400  # bytes that a checked-out key uses in this process
@@ -38,6 +41,7 @@ SETTLED_AT_ONCE: Final = 256
 SOME: Final = 500  # keys handled in one step, while clients wait
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
 UNLOGGED: Final = b"DYNOMITE.UNLOGGED"  # see workbench_module.c
+NO_FIELD: Final = -2  # from HPEXPIRETIME
 COMMON_VERSION: Final = 11  # the last DUMP version that Redis and Valkey share
 
 
@@ -70,15 +74,15 @@ class Versions:
 
     def __init__(self, own: int) -> None:
         self._own = own
+        self.is_valkey_9 = own >= field_expiry.VALKEY_VERSION  # or later
 
     def fitted(self, dump: bytes) -> bytes:
         """Return the payload in a format that the helper Valkey reads, or unchanged if there is none."""
         version = int.from_bytes(dump[-10:-8], "little")
         if version == self._own or version <= min(self._own, COMMON_VERSION):
             return dump
-        is_valkey = self._own >= field_expiry.VALKEY_VERSION
         plain = plain_value(dump, keeps_counters=True)
-        return plain or field_expiry.converted(dump, listpack_elements, for_valkey=is_valkey) or dump
+        return plain or field_expiry.converted(dump, listpack_elements, for_valkey=self.is_valkey_9) or dump
 
     @property
     def has_field_expiry(self) -> bool:
@@ -139,6 +143,7 @@ class Loans:
         self._left = 0  # changed keys that the last `settle_some` left
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
+        self._expiring = ExpiringFields()
         self._undeclared: dict[Name, bytes] = {}  # keys checked out while a script ran, with their rows
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
@@ -183,6 +188,7 @@ class Loans:
             refused = [refusal or self.limit.refusal(job.grown) for job, refusal in zip(jobs, refused, strict=True)]
         going = [job for job, refusal in zip(jobs, refused, strict=True) if refusal is None]
         requests = [one for job in going for one in job.requests]
+        self._expire_fields((name for job in going for name in job.names), at_ms)
         said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():
             self._note(database, going, commands)
@@ -206,7 +212,36 @@ class Loans:
         refusals = self._lend() if self._new else {}
         for name in refusals:
             del self._undeclared[name]
+        self._expire_fields(names)
         return next(iter(refusals.values()), None)
+
+    def _expire_fields(self, names: Iterable[Name], at_ms: int | None = None) -> None:
+        """Remove and journal the expired fields of these keys. `at_ms` is as for `_lend`."""
+        for name in names if self._expiring.used_bytes else ():
+            if not (due := self._expiring.take_due(name, self._records.now_ms)):
+                continue
+            database, key = name
+            head = [request(CLOCK, at_ms)] if at_ms else []
+            asked = [*head, SELECT[database], request(b"HPEXPIRETIME", key, b"FIELDS", len(due), *due)]
+            if (said := self._bench.ask(asked)[-1]).startswith(b"-WRONGTYPE"):
+                continue
+            deadlines = [(field, int(one[1:])) for field, one in zip(due, elements_of(said), strict=True)]
+            self._expiring.track(name, deadlines)
+            hidden = [field for field, deadline in deadlines if deadline == NO_FIELD]
+            removal = self._remove_hidden(key, hidden) if hidden else b""
+            logged = b"" if self._bench.is_paused else self._bench.written()  # the key itself may have expired
+            if logged or removal:
+                self._journal(database, [name], logged + removal)
+
+    def _remove_hidden(self, key: bytes, fields: Sequence[bytes]) -> bytes:
+        """Remove expired or missing fields in the selected database. Return the command for the journal, if any.
+
+        HDEL ignores an expired field, except in a replay. So HSET overwrites the fields first.
+        """
+        overwrite = request(UNLOGGED, b"HSET", key, *(word for field in fields for word in (field, b"")))
+        count = request(b"HLEN", key)
+        before, _, _, after = self._bench.must([count, overwrite, request(UNLOGGED, b"HDEL", key, *fields), count])
+        return b"" if before == after else request(b"HDEL", key, *fields)
 
     def _lend(self, at_ms: int | None = None) -> dict[Name, bytes]:
         """Load the new keys into the helper Valkey. Return an error for each rejected value, which stays stored.
@@ -236,6 +271,9 @@ class Loans:
             else:
                 self._count(self._lent[row], record)
                 self.limit.lent((self._lent[row].database, record.key), len(record.value))
+                if record.kind == layout.TIMED_HASH:
+                    dump = self._versions.fitted(record.value)
+                    self._expiring.see_value((self._lent[row].database, record.key), dump)
         if has_expired and not self._bench.is_paused:
             self._bench.written()  # it may have logged their expiry, without naming the database
         return refusals
@@ -268,6 +306,13 @@ class Loans:
                 for name in (*names, *self._undeclared)
                 if name[1] in words or (b"\r\n" in name[1] and name[1] in commands)
             }
+        self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
+        if self._versions.is_valkey_9:
+            self._expiring.see_log(database, commands)
+        self._journal(database, names, commands)
+
+    def _journal(self, database: int, names: Collection[Name], commands: bytes) -> None:
+        records = self._records
         self.limit.written(names)
         for name in names:
             self._changed[row := records.row(*name)] = None
@@ -275,7 +320,6 @@ class Loans:
                 self._unrecorded.add(row)
             if records.written is not None:
                 records.written.append(row + name[1])
-        self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
         records.note(layout.NOTE_COMMANDS, msgpack.packb((database, list(names), commands)))
 
     # ---- back to the records
@@ -323,6 +367,8 @@ class Loans:
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
                 write_back(records, row, record.packed() if record else b"")
                 self._count(loan, record)
+                timed = record.value if record and record.kind == layout.TIMED_HASH else b""
+                self._expiring.see_value((loan.database, loan.key), timed)
                 del self._changed[row]
                 self._unrecorded.discard(row)
                 if record is None and told is not None and self._bench.written():  # it has expired just now
@@ -342,6 +388,7 @@ class Loans:
             asked += [self._select(row), request(b"DEL", self._lent[row].key)]
             self._count(loan := self._lent.pop(row), None)
             self.limit.returned((loan.database, loan.key))
+            self._expiring.forget((loan.database, loan.key))
         self._clear(asked)
 
     def take_all_back(self) -> None:
@@ -349,6 +396,7 @@ class Loans:
         for loan in self._lent.values():
             self.limit.returned((loan.database, loan.key))
         self._lent.clear()
+        self._expiring = ExpiringFields()
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._clear([request(b"FLUSHALL", b"ASYNC")])
 
@@ -392,7 +440,7 @@ class Loans:
         if self._lent and not self._is_measured:
             self._used_bytes = used_bytes(self._bench)
             self._is_measured = True
-        return self._used_bytes + LOAN_COST * len(self._lent) if self._lent else 0
+        return self._used_bytes + self._expiring.used_bytes + LOAN_COST * len(self._lent) if self._lent else 0
 
     def tallied(self) -> list[list[int]]:
         """Return the key counts of the records, with checked-out keys counted as the helper Valkey has them."""

@@ -2,6 +2,7 @@
 
 Only requests that succeed are executed here. A request goes unchanged to the helper Valkey if it has a questionable
 argument, a value of another type, a number that overflows, or a checked-out key. So every error text is Valkey's own.
+So does a request whose result depends on whether a hash has only expired fields (expiring_fields.py).
 """
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
@@ -9,7 +10,9 @@ from libc.string cimport memcpy
 
 from dynomite_mp.disk.hash_records cimport hash_dump
 from dynomite_mp.disk.record_table cimport Entry, Row
-from dynomite_mp.disk.records cimport KIND_FIELDS, KIND_STRING, Piece, Records, expiry_in, key_in, must_append, value_in
+from dynomite_mp.disk.records cimport (
+    KIND_FIELDS, KIND_STRING, KIND_TIMED_HASH, Piece, Records, expiry_in, key_in, must_append, value_in,
+)
 from dynomite_mp.protocol.buffer cimport ByteBuffer, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport command_lookup
 from dynomite_mp.protocol.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
@@ -27,6 +30,7 @@ cdef enum:
     FROM_NOW = 2
     DUMP_FOOTER = 10
     DUMP_VERSION = 9            # every datastore accepts this version
+    VALKEY_TIMED_HASH = 22      # the first byte of its DUMP payload
     APPEND_MOST = 4096          # bytes; for a longer value, journalling the command is cheaper
 
 cdef int64_t TIME_MOST = <int64_t>1 << 52
@@ -47,6 +51,10 @@ cdef Plain[512] PLAIN
 cdef inline bint has_string(const Entry* entry) noexcept nogil:
     """Tell whether the key is a string or is missing."""
     return entry.record == NULL or entry.record[0] == KIND_STRING
+
+
+cdef inline bint may_be_empty(const Entry* entry) noexcept nogil:
+    return entry.record != NULL and entry.record[0] == KIND_TIMED_HASH and value_in(entry).p[0] == VALKEY_TIMED_HASH
 
 
 cdef inline int64_t expiry_kept(const Entry* entry) noexcept nogil:
@@ -359,6 +367,10 @@ cdef bint do_exists(Records records, Call* call, Entry* entry) except -1:
     cdef int64_t found = 0
     walk_behind_name(&walk, call.p, call.scan)
     for _ in range(call.scan.argc - 1):
+        if may_be_empty(next_entry(records, call, &walk, &key)):
+            return False
+    walk_behind_name(&walk, call.p, call.scan)
+    for _ in range(call.scan.argc - 1):
         entry = next_entry(records, call, &walk, &key)
         found += entry.record != NULL
         if call.variant:
@@ -454,12 +466,16 @@ cdef bint may_be_plain(Records records, Call* call) except -1:
 cdef bint execute_plain(Records records, Call* call) except -1:
     cdef const Plain* how = plain_of(call.p, call.scan)
     cdef Row row
+    cdef Entry* entry
     if how == NULL or (how.is_write and records.refusal is not None):
         return False
     call.variant = how.variant
     if not how.step:
         records.place(call.database, word(call, 1).p, word(call, 1).n, &row)
-        return not records.is_lent(&row) and how.execute(records, call, records.living(&row))
+        if records.is_lent(&row):
+            return False
+        entry = records.living(&row)
+        return not may_be_empty(entry) and how.execute(records, call, entry)
     return not has_lent_key(records, how, call) and how.execute(records, call, NULL)
 
 

@@ -32,6 +32,17 @@ def has_expiring_fields(dump: bytes) -> bool:
     return dump[0] in ((VALKEY_TABLE,) if is_of_valkey else (REDIS_TABLE, REDIS_LISTPACK))
 
 
+def valkey_field_count(dump: bytes) -> int:
+    """Return the number of fields in a valid payload of Valkey's type, and 0 for any other type."""
+    return length_at(dump, 1)[0] if has_expiring_fields(dump) and dump[0] == VALKEY_TABLE else 0
+
+
+def valkey_deadlines(dump: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield each field of a valid payload of Valkey's type with its expiry, or 0. Yield nothing for any other type."""
+    if valkey_field_count(dump):
+        yield from ((name, expires_ms) for name, _, expires_ms in _fields(dump, lambda _: []))
+
+
 def converted(dump: bytes, listpack_elements: ListpackReader, *, for_valkey: bool) -> bytes | None:
     """Return the hash in the format of Valkey or of Redis. Return None for another or a damaged payload."""
     if not has_expiring_fields(dump) or crc64(dump[:-8]) != FOOTER.unpack(dump[-FOOTER.size :])[1]:

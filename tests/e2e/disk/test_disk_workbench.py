@@ -2,6 +2,7 @@
 
 import os
 import random
+import time
 
 import pytest
 
@@ -138,6 +139,41 @@ def test_a_hash_of_another_server_keeps_the_expiries_of_its_fields_or_is_refused
         unload(store)
         assert store.call("HPEXPIRETIME", "hash", "FIELDS", 3, "a", "b", "c") == EXPIRIES
         assert store.call("HMGET", "hash", "a", "b") == [b"1", b"two"]
+
+
+@pytest.mark.parametrize("place", ["workbench", "records", "engine", "journal"])
+def test_expired_fields_are_removed_and_so_is_a_hash_without_fields(store, place):
+    if b"valkey_version" not in store.call("INFO", "server") or store.call("COMMAND", "INFO", "hsetex") == [None]:
+        pytest.skip("needs Valkey 9")
+
+    def transaction(*lines):
+        with store.connect() as client:
+            return many(client, [tuple(line.encode().split()) for line in ("MULTI", *lines, "EXEC")])[-1]
+
+    keys = ("exists", "lock", "anew", "script", "listed", "old", "renewed", "string", "moved")
+    dump = transaction(
+        *(f"HSETEX {key} PX 400 FIELDS 1 f 1" for key in keys), "EXPIRE anew 900", "RENAME old renamed", "SET string 1",
+        "HEXPIRE renewed 900 FIELDS 1 f", "HSET part f 1 g 2 h 3", "HPEXPIRE part 400 NX FIELDS 1 f",
+        "HGETEX part PX 400 FIELDS 1 g", "MOVE moved 1", "COPY part copy DB 1", "DUMP part",
+    )[-1]  # fmt: skip
+    expired_s = time.time() + 0.41
+    store.call("RESTORE", "restored", 0, dump)
+    if place in ("records", "engine"):
+        unload(store)
+    if place == "engine":
+        store.checkpoint()
+    if place == "journal":
+        store.crash()
+    time.sleep(max(0, expired_s - time.time()))
+    assert store.call("EXISTS", "exists", "renamed") == 0
+    assert transaction("SET lock 1 NX", "HSET anew new 1", "HLEN part", "HLEN restored") == [b"OK", 1, 1, 1]
+    calls = ("RPUSH script a", "SELECT 1", "EXISTS moved", "HLEN copy")
+    assert store.call("EVAL", RUN_ALL, 0, *calls) == [1, b"OK", 0, 1]
+    assert sorted(store.call("KEYS", "*")) == b"anew lock part renewed restored script string".split()
+    reads = ("TTL anew", "HLEN anew", "GET lock", "LLEN script", "HKEYS part", "HGET renewed f", "DBSIZE")
+    before = transaction(*reads)
+    store.crash()
+    assert before == transaction(*reads) == [-1, 1, b"1", 1, [b"h"], b"1", 7]
 
 
 def test_a_value_of_a_module_is_refused_and_logged(store):
