@@ -72,8 +72,10 @@ class StreamState:
         found, writes = elements_of(reply), []
         streams = zip(found[::2], found[1::2], strict=True) if reply[:1] == b"%" else map(elements_of, found)
         for name, listed in streams:
-            # XCLAIM would drop a deleted entry from the pending list.
-            ids = [text_of(entry[0]) for entry in map(elements_of, elements_of(listed)) if entry[1] not in NULLS]
+            # XCLAIM would drop a deleted entry from the pending list. Its fields are null. They are absent in a script
+            # that uses RESP3, because a Lua table cannot end with nil.
+            entries = map(elements_of, elements_of(listed))
+            ids = [text_of(entry[0]) for entry in entries if len(entry) > 1 and entry[1] not in NULLS]
             if ids and not (b"noack" in options and rest[len(rest) // 2 + rest.index(text_of(name))] == b">"):
                 claim = b"XCLAIM", text_of(name), group, consumer, b"0", *ids, b"TIME", b"%d" % now_ms, b"JUSTID"
                 writes.append(_write(database, text_of(name), *claim))

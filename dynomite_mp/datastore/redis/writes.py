@@ -151,6 +151,8 @@ class Effects:
 
     def writes_of(self, database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
         """Return the writes of a client's command that has succeeded."""
+        if row.name == "xreadgroup" and group_claims.is_ambiguous(words, reply):
+            return [(RELOAD, database, tuple(dict.fromkeys(keys_of(row, words, command, database))), b"", b"", 0)]
         writes = writes_of(database, row, words, command, reply)
         if row.name in COMPLETED:
             return self._streams.complete(database, row.name, words, reply, writes, self.now_ms)

@@ -21,6 +21,13 @@ def has_claim(words: Words) -> bool:
     return b"claim" in stream_options(words)[0]
 
 
+def is_ambiguous(words: Words, reply: bytes) -> bool:
+    """Tell whether a read with CLAIM names a stream twice. Its reply then does not show which id an entry is for."""
+    options, (_, *rest) = stream_options(words)
+    keys = rest[: len(rest) // 2]
+    return b"claim" in options and len(set(keys)) < len(keys) and reply not in NOTHING
+
+
 def steps_of(words: Words, reply: bytes) -> Iterator[tuple[Words, bytes]]:
     """Yield the commands, each with its reply, that change the streams as this request did."""
     if reply in NOTHING:

@@ -40,6 +40,8 @@ def one_line(code: bytes) -> bytes:
 BEFORE: Final = b"local redis, server local body = function(...) "
 # error() with a level gives the line. set_repl has no effect, because the append-only file must have every write that
 # the replicas get.
+# `packable` returns the parts of a reply that effects depend on, in a form that the node can decode. After setresp(3),
+# a null leaves a gap in an array, and a key of a map or set can be a table.
 AFTER: Final = b"\n" + one_line(
     b"""
 end
@@ -48,8 +50,18 @@ local function as_text(number)
   local said = real.pcall('echo', number)
   return type(said) == 'string' and said or ('%%.17g'):format(number)
 end
+local function packable(r)
+  if type(r) ~= 'table' or r.ok or r.double then return r or false end
+  local copy, kind = {}, r.map and 'map' or r.set and 'set'
+  if kind then
+    for k, v in pairs(r[kind]) do if type(k) ~= 'table' then copy[k] = packable(v) end end
+    return {[kind] = copy}
+  end
+  for i = 1, table.maxn(r) do copy[i] = packable(r[i]) end
+  return copy
+end
 local function note(r, ...)
-  if type(r) == 'table' and r.err then return end
+  if type(r) == 'table' then if r.err then return end r = packable(r) end
   local a = {...}
   for i, v in ipairs(a) do if type(v) == 'number' then a[i] = as_text(v) end end
   notes[#notes + 1] = cmsgpack.pack(a, r)

@@ -81,6 +81,38 @@ def test_the_expiry_of_a_hash_field_aborts_a_transaction():
             assert many(client, transaction)[-1] is None
 
 
+def deliver_first_of_two(client):
+    many(client, [("XADD", "s", "1-1", "a", 1), ("XADD", "s", "2-1", "a", 1), ("XGROUP", "CREATE", "s", "g", 0)])
+    assert len(client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")) == 1
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "XREADGROUP GROUP g c STREAMS s 0",
+        "BITFIELD k OVERFLOW FAIL INCRBY u2 0 1 INCRBY u2 0 9 INCRBY u2 0 1",
+        "MGET n missing n",
+        "COMMAND INFO get",
+    ],
+)
+def test_a_script_with_resp3_may_get_any_reply(cluster, call):
+    script = "redis.setresp(3) redis.call(unpack(ARGV)) return redis.call('incr', 'n')"
+    with cluster.nodes[0].connect(30) as client:
+        deliver_first_of_two(client)
+        many(client, [("XDEL", "s", "1-1"), ("INCR", "n")])
+        assert client.call("EVAL", script, 3, "s", "k", "n", *call.split()) == 2
+
+
+def test_a_read_with_claim_may_name_a_stream_twice():
+    binary = next((one for one in servers() if differential.knows(one, b"delex")), None)
+    if binary is None:
+        pytest.skip("CLAIM needs Redis 8.4")
+    with differential.stage_of(binary) as stage, stage.cluster.nodes[0].connect(30) as client:
+        deliver_first_of_two(client)
+        assert len(client.call("XREADGROUP", "GROUP", "g", "c", "CLAIM", 600_000, "STREAMS", "s", "s", ">", 0)) == 2
+        wait_for(lambda: all(stored(node, "XPENDING", "s", "g")[0] == 2 for node in stage.cluster.nodes), 30)
+
+
 @AT_EACH_ROLE
 def test_a_blocked_client_takes_its_keys_in_order(cluster, place):
     node = leader_first(cluster)[place]
