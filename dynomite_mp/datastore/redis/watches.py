@@ -8,16 +8,18 @@ null.
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
 from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, Write
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+if TYPE_CHECKING:  # it imports the joined module, which imports this one
+    from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 
 FLUSH: Final = request(b"FLUSHDB", b"ASYNC")
 """The request with which a node empties a database."""
@@ -84,14 +86,14 @@ class Watches:
             if left_ms >= 0:
                 watch.deadline = min(watch.deadline, now_ms + left_ms)
 
-    def note_sizes(self, name: bytes, keys: Sequence[bytes], fields: FieldDeadlines) -> Job[None]:
+    def note_sizes(self, name: bytes, keys: Sequence[bytes], fields: "FieldDeadlines") -> Job[None]:
         """Call this after `begin`, and before the reply to WATCH."""
         watch = self._watches.get(name.partition(b":")[0])
         if watch and (new := [key for key in keys if key in watch.existing and key not in watch.sizes]):
             sizes = yield from fields.sizes_if_in_use(new)
             watch.sizes.update(sizes)
 
-    def check_sizes(self, name: bytes, fields: FieldDeadlines) -> Job[None]:
+    def check_sizes(self, name: bytes, fields: "FieldDeadlines") -> Job[None]:
         """Call this before `end`. As in Redis, an expired field is a change once the datastore has deleted it."""
         watch = self._watches.get(name.partition(b":")[0])
         if watch and watch.sizes:
