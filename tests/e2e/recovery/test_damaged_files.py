@@ -169,9 +169,10 @@ def test_the_only_whole_replica_keeps_a_damaged_engine_and_syncs_the_other_keys(
         ENGINE_HARMS["flipped bit"](file_of(survivor, "lmdb/data.mdb"))
         for node in others:
             harms.lose_disk(node)
-        for node in own.nodes:
+        for node in others:
             node.start(timeout_s=60)
-        survivor.logged("no other replica is known to be whole", 60)  # the full sync has read the key
+        survivor.start(wait=False)  # its datastore stops at the damaged key, perhaps before the node is ready
+        survivor.logged("no other replica is known to be whole", 60)
         allow_dropping(survivor)
         survivor.signal(signal.SIGHUP)
         wait_for(lambda: stored_amount(survivor) is None, 60, "the key to be dropped")

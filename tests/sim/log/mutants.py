@@ -42,7 +42,7 @@ def without_fencing():
 def without_stored_position():
     """A replica takes its datastore to hold the result of its log, whatever the datastore says."""
 
-    def opened(self, _latest_ms):
+    def opened(self, _latest_ms, **_options):
         yield from self.datastore.open()
         if self.contents is Contents.LOST:
             self.contents = Contents.EXACT
