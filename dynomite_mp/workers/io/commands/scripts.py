@@ -182,7 +182,7 @@ class Scripts:
         return self._run(session, checked) or (None if checked is words else Instead(request(*checked)))
 
     def _note_if_plain(self, session: Session, sent: list[bytes], text: bytes) -> None:
-        """Let the request path send this client's next calls by itself, if no argument can make them need a guard."""
+        """Let this client's next calls bypass the dispatcher, if no argument can make them need a guard."""
         conversations, name, worst = self._context.conversations, sent[0].lower(), [b"EVAL", text, b"0", *NAMES]
         if name not in PLAIN_IDS or len(text) > CACHED_BYTES or session.is_attended or not conversations.is_logged:
             return

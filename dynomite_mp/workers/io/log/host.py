@@ -52,7 +52,7 @@ class LogHost:
                 self._check_links()
 
     def _check_links(self) -> None:
-        """Frames get no reply, so a connection cannot tell by itself that an idle peer is unresponsive."""
+        """Frames get no reply, so only missing heartbeats show that an idle peer is unresponsive."""
         while self.node.peers.suspects:
             member, silent_ms = self.node.peers.suspects.popitem()
             for link in self._peers.get(member, ()):
