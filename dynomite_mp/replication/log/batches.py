@@ -175,11 +175,17 @@ class Batches:
         return None
 
     def _prepare(self, request: Request, now_ms: int) -> Work:
-        if type(request.payload) is not bytes:
-            return self._executor.prepare_run(request.payload, request.protocol, now_ms)
-        if len(request.payload) > MANY_COMMANDS:
-            self._env.note_many(self._env.commands.count_words(request.payload))
-        return self._executor.prepare(request.payload, request.protocol, now_ms)
+        """Plan the first request that waits."""
+        try:
+            if type(request.payload) is not bytes:
+                return self._executor.prepare_run(request.payload, request.protocol, now_ms)
+            if len(request.payload) > MANY_COMMANDS:
+                self._env.note_many(self._env.commands.count_words(request.payload))
+            return self._executor.prepare(request.payload, request.protocol, now_ms)
+        except Exception:
+            assert self.running is not None
+            self.running.asked = [self.waiting[0]]  # the only suspect; see running_by_origin
+            raise
 
     def _pop(self) -> Asked:
         asked = self.waiting.popleft()

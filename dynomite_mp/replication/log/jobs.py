@@ -119,6 +119,8 @@ class Jobs:
             self._on_disk_failure(failure)
             return
         except Exception as defect:  # otherwise the replica would wait for this job for ever
+            if self._as_leader is not None:
+                self._as_leader.report_interrupted()
             self._close(f"an internal error has ended a transaction: {defect!r:.200}; report it with this node's log")
             raise
         if exchange is None:

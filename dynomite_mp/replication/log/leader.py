@@ -352,7 +352,7 @@ class Leader:
         env.send(sender, self._name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
 
     def report_interrupted(self) -> None:
-        """The datastore's connection has ended. One of the requests that were running may have crashed it."""
+        """The datastore's connection or the transaction has failed. A request that was running may be the cause."""
         for (sender, origin), numbers in self._batches.running_by_origin().items():
             held = Held(self.term, origin, 0, {}, self._batches.hanging(origin), numbers)
             self._env.send(sender, self._name, held)

@@ -1,5 +1,7 @@
 """Single failures under the replication log, scripted in the simulator. tests/e2e/log has those that need Redis."""
 
+import contextlib
+
 import pytest
 
 from dynomite_mp.datastore.redis.watches import FLUSH
@@ -352,6 +354,20 @@ def test_an_internal_error_in_a_transaction_is_reported_and_the_shard_goes_on(wo
     assert "an internal error has ended a transaction" in caplog.text
     assert timed(other, "INCR", "n")[0] == 2
     assert timed(other, "INCR", "n")[1] < 0.1 and all(replica_of(one).role for one in world.machines.values())
+
+
+def test_a_request_that_always_causes_an_internal_error_does_not_go_to_every_leader(world, monkeypatch):
+    _, other, _ = leader_first(world)
+    failures = []
+    with monkeypatch.context() as patch:
+        patch.setattr(Batches, "_run", lambda *_: 1 / bool(failures.append(1)))
+        with pytest.raises(ZeroDivisionError):
+            ask(other, "INCR", "n")
+        for _ in range(5):
+            with contextlib.suppress(ZeroDivisionError):
+                world.run(1)
+    assert len(failures) == 2
+    assert timed(other, "INCR", "n")[0] == 1
 
 
 @pytest.mark.parametrize("seed", range(6))
