@@ -258,8 +258,11 @@ class Commands(Protocol):
         """Whether it can keep a datastore busy for long, as a script can."""
 
     @property
-    def in_order(self) -> Callable[[bytes], bytes] | None:
-        """Turns a read into a write that changes nothing, so that it keeps its place among a client's writes."""
+    def in_order(self) -> Callable[[bytes, bool], bytes] | None:
+        """Turns a read into a write that changes nothing, so that it keeps its place among a client's writes.
+
+        With True, `keys_of` finds the read's keys in it, which a failover to another datacenter needs.
+        """
 
     def joining(self, commands: Strings, start: int) -> int:
         """How many of the commands from `start` on may travel in one request, which costs much less than one each."""

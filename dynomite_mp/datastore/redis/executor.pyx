@@ -287,6 +287,8 @@ cdef class RedisExecutor:
         elif plan.how == transactions.WATCH:
             self.watches.begin(plan.watch, plan.watched, replies, entry.started_ms)
             plan.reply = OK_LINE
+        elif replies.used > 1:                      # the commands of a READ
+            plan.reply = array_of(replies.listed())
         else:
             plan.reply = reply = replies.string(0)
             if plan.row is not None and reply[0] != c'-':       # an error changes nothing
@@ -516,7 +518,7 @@ cdef list without_keys(list writes, set keys):
 
 
 cdef bint is_atomic(Plan plan) except -1:
-    if plan.run is not None or plan.given or plan.watched:
+    if plan.run is not None or plan.given or plan.watched or not plan.how:
         return False
     return len(plan.steps) > (0 if plan.is_transaction() else 1)
 

@@ -189,10 +189,10 @@ cdef bint has_auto_id(Slice command) except -1:
     return id_of(&command) == XADD_ID and framed(command, &scan) and has_word(command.p, &scan, 2, b"idmpauto")
 
 
-def in_order(bytes read):
+def in_order(bytes read, bint names_keys=False):
     """Return a request for this read that travels among writes. A leader of an earlier release understands it too."""
     cdef ByteBuffer room
-    if memchr(<char*>read, MARK, len(read)) != NULL:
+    if names_keys or memchr(<char*>read, MARK, len(read)) != NULL:
         return transactions.unit(frame_keys(read).keys, transactions.READ, [unaddressed(read)[1]], transactions.ORDERED)
     room = ByteBuffer()
     if put_bulk(&room.buf, read, len(read)) < 0:

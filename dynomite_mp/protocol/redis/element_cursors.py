@@ -37,6 +37,19 @@ def is_last_page(reply: bytes) -> bool:
     return is_error(reply) or text_of(elements_of(reply)[0]) == b"0"
 
 
+def marked(reply: bytes) -> bytes:
+    """Turn the array of a first page and its datastore's INFO into the page with a cursor that names that datastore."""
+    if is_error(reply):
+        return reply
+    page, info = elements_of(reply)
+    if page[:1] == b"$":  # a leader of 0.3.0 returns only the page
+        return restarting(reply)
+    if is_last_page(page) or is_error(info) or not text_of(elements_of(page)[0]).isdigit():
+        return restarting(page)
+    cursor, elements = elements_of(page)
+    return array_of([encode_reply(b"%d" % (int(text_of(cursor)) << MARK_BITS | mark_of(info)), 2), elements])
+
+
 def restarting(reply: bytes) -> bytes:
     """Replace the cursor in a page that came from an unknown datastore, so that the next call starts again."""
     return reply if is_last_page(reply) else array_of([encode_reply(b"%d" % RESTART, 2), elements_of(reply)[1]])

@@ -26,7 +26,7 @@ from dynomite_mp.protocol.redis.transaction_commands import note_write, words_in
 TOGETHER: Final = b"exec"  # between MULTI and EXEC, unless a watched key has changed
 PLAIN: Final = b"plain"  # the same for keyed commands without a watch; the client gets the reply, even a refusal
 SINGLE: Final = b"one"
-READ: Final = b"read"  # a single command that is not replicated
+READ: Final = b"read"  # a command that is not replicated; under the log also several, whose replies form an array
 WATCH: Final = b"watch"  # the requests start or extend the watch
 UNWATCH: Final = b"unwatch"
 EVICTED: Final = b"evicted"  # no requests: the followers delete those of the keys that the leader does not have

@@ -33,7 +33,7 @@ class Sender(Protocol):
 
 
 class Forwarding:
-    """`local` coordinates the shard, and `far` the shards of the other datacenters."""
+    """`local` coordinates the shard, and `remote` the shards of the other datacenters."""
 
     def __init__(self, env: Environment, local: Sender, remote: Sequence[Sender]) -> None:
         self._env = env
@@ -55,6 +55,10 @@ class Forwarding:
     def takes_any(self, commands: Sequence[bytes], level: int) -> bool:
         """Returns whether `take_write` would take one of these."""
         return level == AT_EVERY_DATACENTER or self.homes.has_any(commands)
+
+    def stays_local(self, command: bytes, level: int) -> bool:
+        """Return whether a request goes to this datacenter's leader, even if it travels as a write."""
+        return bool(self._local.leader) and not (self.has_failed_over or self.takes_any([command], level))
 
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
         """Returns whether one datacenter orders the write, and it is on its way there."""

@@ -16,7 +16,6 @@ TOPIC = "log"
 TITLE = "a mixed pipeline takes at most ten times as long as on one server"
 RATIO_MOST = 10
 WITH_WAITS: dict[str, list[Command]] = {
-    "HSCAN": [("HSET", "h", "f", 1), ("HSCAN", "h", 0)],
     "BLPOP": [("LPUSH", "a", 1), ("BLPOP", "a", 1)],
 }
 """The node needs the reply to each of these commands before it can send the next write."""

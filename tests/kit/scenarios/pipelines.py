@@ -26,6 +26,7 @@ MIXES: Final[dict[str, list[Command]]] = {
     "RENAME": [INCR, ("RENAME", "n", "m")],
     "EXPIRE": [INCR, ("EXPIRE", "n", 1000), ("EXISTS", "n", "m")],
     "hash": [("HSET", "h", "f", 1), ("HGETALL", "h")],
+    "HSCAN": [("HSET", "h", "f", 1), ("HSCAN", "h", 0)],
     "list": [("LPUSH", "a", 1), ("RPOPLPUSH", "a", "b"), ("LLEN", "b")],
     "SPOP": [("SADD", "s", 1), ("SPOP", "s")],
     "XREAD": [INCR, ("XREAD", "STREAMS", "x", 0)],

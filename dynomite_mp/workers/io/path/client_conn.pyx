@@ -156,6 +156,10 @@ cdef class ClientConn(SourceConn):
     def unread_bytes(self):
         return buf_len(&self.outbuf) + self.parked_bytes
 
+    @property
+    def awaits_leader(self):
+        return self.awaited_tail > self.queue.head
+
     def figures(self):
         cdef uint64_t now_ns = monotonic_ns()
         return (self.fd, (now_ns - self.opened_ns) // 1000000000, (now_ns - self.fed_ns) // 1000000000,

@@ -61,9 +61,12 @@ cdef class LogPath:
     cdef bint is_due                # act must be called at the end of this turn
 
     cdef uint32_t shard_of(self, uint32_t token) noexcept
-    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split) noexcept
-    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split) noexcept
-    cdef void note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split) noexcept
+    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split, const char* p,
+                           size_t n) except -2
+    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split, const char* p,
+                    size_t n) except -1
+    cdef int note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split,
+                        const char* p, size_t n) except -1
     cdef int note_read(self, Request* request, const char* p, size_t n) except -1
     cdef int dispatch(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int serve_peer(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1

@@ -127,16 +127,22 @@ cdef class LogPath:
 
     # ---- the order of one client's requests
 
-    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split) noexcept:
-        """Return the shard whose one stream would carry the request, or -1.
-
-        With other datacenters there is none, because a key with a home or a failover takes another route.
-        """
+    cdef int64_t stream_of(self, SourceConn source, const Place* place, bint is_split, const char* p,
+                           size_t n) except -2:
+        """Return the shard whose one stream would carry the request, or -1."""
         if self.service is None or is_split or place.is_unowned or source.frames_replies:
             return -1
-        return -1 if self.owners.table.has_remote else <int64_t>self.shard_of(place.token)
+        cdef int64_t shard = self.shard_of(place.token)
+        if not self.owners.table.has_remote:
+            return shard
+        if queue_len(&source.queue) <= 1 and buf_len(&source.inbuf) <= n:
+            return -1                               # no pipeline, so the answer is not worth a call of Python
+        forwarding = self.coordinators[shard].forwarding
+        level = LOG_LEVELS[(place.flags & WITH_LEVEL) >> LEVEL_SHIFT]
+        return shard if forwarding is not None and forwarding.stays_local(p[:n], level) else -1
 
-    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split) noexcept:
+    cdef bint order(self, SourceConn source, const CommandRow* row, Place* place, bint is_split, const char* p,
+                    size_t n) except -1:
         """Return whether a request may go now, although its client has unanswered ones.
 
         Requests in one stream keep their order. So a read joins the writes before it, and gets their class, if it would
@@ -145,13 +151,15 @@ cdef class LogPath:
         place.has_several |= source.is_script
         cdef bint is_lead = place.conflict == CONFLICT_LEAD
         cdef bint may_go = source.may_follow(place.token, place.has_several, is_lead)
-        cdef int64_t stream = self.stream_of(source, place, is_split)
+        if is_lead and may_go:
+            return True
         if not is_lead and source.waking_tail > source.queue.head:
             return False
+        cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
         if stream < 0 or (stream != source.stream and source.lead_tail > source.queue.head):
             return may_go
         if is_lead:
-            return may_go or not source.has_direct_read()
+            return not source.has_direct_read()
         if may_go and source.awaited_tail <= source.queue.head:
             return True
         if self.in_order is None or row.is_planned or source.queue.tail >= source.write_tail + ORDERED_READS_MOST:
@@ -159,15 +167,17 @@ cdef class LogPath:
         place.conflict = CONFLICT_LEAD
         return True
 
-    cdef void note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split) noexcept:
+    cdef int note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split,
+                        const char* p, size_t n) except -1:
         """Record that the last queued request goes to a leader."""
-        cdef int64_t stream = self.stream_of(source, place, is_split)
+        cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
         source.stream = stream if stream == source.stream or source.lead_tail <= source.queue.head else -1
         if row.access == ACCESS_WRITE:
             source.write_tail = source.queue.tail
         if row.conflict != CONFLICT_OVERWRITE or (place.flags & WITH_LEVEL) >> LEVEL_SHIFT != LEVEL_ONE:
             source.awaited_tail = source.queue.tail
         source.follow(place.has_several or is_split)
+        return 0
 
     # ---- requests
 
@@ -286,7 +296,7 @@ cdef class LogPath:
         else:
             if is_ordered:
                 asker.asked = p[:n]
-                asker.command = self.in_order(asker.asked)
+                asker.command = self.in_order(asker.asked, self.owners.table.has_remote)
             asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
             self.gathering.add(
                 asker, <size_t>request.client,

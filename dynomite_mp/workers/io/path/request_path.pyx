@@ -290,7 +290,7 @@ cdef class RequestPath(DataPath):
                 source.group, 0, True, self.answers.rerunning):
             return self.answers.hold(source, 0, True)
         if row.key_kind != KEYS_NONE and (place.conflict == CONFLICT_LEAD or source.lead_tail > source.queue.head):
-            if not self.log.order(source, row, &place, code == SPLIT):
+            if not self.log.order(source, row, &place, code == SPLIT, p, scan.pos):
                 return self.answers.hold(source, 0, False)
         request = self.admit(source, row, scan.pos)
         if request == NULL:
@@ -309,7 +309,7 @@ cdef class RequestPath(DataPath):
             return self.answers.hold(source, order_bucket(place.token),
                                      row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
         if place.conflict == CONFLICT_LEAD:
-            self.log.note_order(source, row, &place, code == SPLIT)
+            self.log.note_order(source, row, &place, code == SPLIT, p, scan.pos)
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
             self.slab.add(self.cells.pauses, 1)

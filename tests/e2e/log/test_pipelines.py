@@ -1,0 +1,40 @@
+"""Scans and the reads of a cluster with several datacenters travel with the writes of their pipeline."""
+
+import pytest
+
+from tests.e2e.log.stage import PATIENT, leader_first, log_stage
+from tests.kit.cluster import many
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import Resp
+from tests.kit.scenarios import pipelines
+
+ON_DISK = {"datastore_engine": "lmdb", "datastore_persistence": None}
+
+
+@pytest.mark.parametrize("conf", [{}, ON_DISK], ids=["memory", "disk"])
+def test_a_scan_that_begins_behind_writes_returns_each_member_once(conf):
+    members = sorted(b"m%d" % number for number in range(1000))
+    with log_stage(**PATIENT, **conf) as stage, leader_first(stage.cluster)[1].connect(30) as client:
+        for database in range(2):
+            cursor, found = many(client, [("SELECT", database), ("SADD", "s", *members), ("SSCAN", "s", 0)])[-1]
+            while cursor != b"0":
+                cursor, page = client.call("SSCAN", "s", cursor, "COUNT", 200)
+                found += page
+            assert sorted(found) == members
+            _, (_, page), wrong, _ = many(client, [("INCR", "n"), ("SSCAN", "s", 0), ("SSCAN", "n", 0), ("DEL", "s")])
+            assert page and "WRONGTYPE" in str(wrong)
+
+
+def test_a_mixed_pipeline_takes_few_entries_with_several_datacenters():
+    with log_stage("2x2", **PATIENT) as stage, BareStore() as store, Resp(store.host, store.port) as bare:
+        node, counts = stage.cluster.nodes[-1], {}
+        with node.connect(30) as client:
+            for name, mix in pipelines.MIXES.items():
+                before, pipeline = pipelines.entries(node), pipelines.packed(mix)
+                assert bare.call("DEL", "a", "b") == client.call("DEL", "a", "b")
+                assert pipelines.replies_to(client, pipeline) == pipelines.replies_to(bare, pipeline), name
+                counts[name] = pipelines.entries(node) - before
+            at_home = [("INCR", "n"), ("XADD", "x", "*", "f", 1), ("TYPE", "x"), ("XLEN", "x")]
+            assert many(client, at_home)[2:] == [b"stream", 1]
+        assert [name for name, count in counts.items() if count >= 50 and name != "XREAD"] == []  # streams have a home
+        stage.cluster.wait_equal()
