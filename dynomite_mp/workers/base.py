@@ -117,6 +117,10 @@ class WorkerContext:
     def spill(self) -> SpillDirectory:
         return SpillDirectory(self.runtime_dir / "spill", self.config.spill_limit_bytes)
 
+    def note_progress(self) -> None:
+        """Write the heartbeat between two calls that block the loop. Only the loop's thread may do that."""
+        self.port.slab.heartbeat(time.monotonic_ns())
+
 
 class Worker:
     """Base of the workers. A subclass overrides what it needs; every method runs on the loop."""

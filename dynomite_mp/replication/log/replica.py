@@ -47,7 +47,7 @@ from dynomite_mp.replication.log.election import (
     preference,
     verdict,
 )
-from dynomite_mp.replication.log.election_timeout import TimedDisk, election_period_ms
+from dynomite_mp.replication.log.election_timeout import Campaign, ElectionClock, TimedDisk
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
@@ -75,8 +75,8 @@ AWAITS_EXPIRING_KEYS: Final = (
 class Replica(Jobs):
     def __init__(self, env: Environment, shard: Shard, has_crashed: bool) -> None:
         host, origins_most = env.host, 4 * len(env.peers.all) + 16
-        self._disk = TimedDisk(env, host.disk(shard))
-        copy = LocalCopy(shard.name, host.datastore(shard), self._disk, origins_most, has_crashed)
+        disk = TimedDisk(env, host.disk(shard))
+        copy = LocalCopy(shard.name, host.datastore(shard), disk, origins_most, has_crashed)
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
         self._copier = Copier(env, shard, self.copy, self.source)
@@ -90,9 +90,9 @@ class Replica(Jobs):
         self._leader = ""
         self._leaderless_ms = env.now_ms
         self._may_stand_ms: float | None = None
-        self._votes: dict[str, Status] | None = None
-        self._stood_ms = self._campaign_periods = self._leave_ms = self._can_lead_ms = 0.0
-        self._leaderless_epochs = 0
+        self._campaign: Campaign | None = None
+        self._leave_ms = self._can_lead_ms = 0.0
+        self._election = ElectionClock(env.heartbeat_ms)  # for `_yields_ms` and `_may_stand_ms` too
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = False
@@ -232,7 +232,7 @@ class Replica(Jobs):
 
     def _on_disk_failure(self, failure: OSError) -> None:
         self._env.has_update |= self._is_open
-        self._is_open, self._votes = False, None
+        self._is_open, self._campaign = False, None
         self._open_ms = self._env.now_ms + self._env.heartbeat_ms
         self._set_role(None)
         self._set_readable(False)
@@ -244,7 +244,7 @@ class Replica(Jobs):
 
     def _close(self, trouble: str) -> None:
         """What the datastore holds is read anew before anything else is done."""
-        self._job, self._is_open, self._votes = None, False, None
+        self._job, self._is_open, self._campaign = None, False, None
         self._set_role(None)
         self._env.has_update = True
         if trouble:
@@ -358,8 +358,8 @@ class Replica(Jobs):
         elif message.epoch != self.copy.ballot.epoch:
             return
         elif kind is Vote:
-            if self._votes is not None:
-                self._votes[sender] = known(Status, message.status)
+            if self._campaign is not None:
+                self._campaign.votes[sender] = known(Status, message.status)
                 self._env.has_update = True
         elif kind is messages.Follow and isinstance(role, Leader) and role.term == message.epoch:
             role.on_follow(sender, message.number)
@@ -389,18 +389,14 @@ class Replica(Jobs):
         """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
         Otherwise two replicas could depose each other in turn."""
         if is_later := epoch > self.copy.ballot.epoch:
-            self._leaderless_epochs += 1
+            self._election.epochs += 1
             if not isinstance(self.role, Leader) or self.role.is_elected:
                 self._set_role(None)
-            self._votes = None
+            self._campaign = None
         self.copy.promise(epoch=epoch, voted_for=voted_for, **changes)
         if is_later and voted_for != self._env.me:
-            self._yields_ms = self._env.now_ms + YIELDED_PERIODS * self._period_ms
+            self._yields_ms = self._election.now_ms + YIELDED_PERIODS * self._election.period_ms
         self._env.has_update = True
-
-    @property
-    def _period_ms(self) -> float:
-        return election_period_ms(self._env.heartbeat_ms, self._disk.sync_ms, self._leaderless_epochs)
 
     # ---- an operator's orders
 
@@ -446,7 +442,7 @@ class Replica(Jobs):
         if me in max(decisions).lost and copy.ballot.is_member:
             self._set_role(None)
             copy.promise(is_member=False, remembers=False, decision=Decision())
-            self._votes, heard[me], self._env.has_update = None, self.status(), True
+            self._campaign, heard[me], self._env.has_update = None, self.status(), True
         decision = current_decision(decisions, heard, self._env.peers.is_current)
         may_take = copy.ballot.is_member or set(decision.lost) <= set(copy.ballot.decision.lost)
         if decision != copy.ballot.decision and (may_take or may_join(self.shard, me, heard, decision)):
@@ -509,7 +505,7 @@ class Replica(Jobs):
         if isinstance(self.role, Leader):
             self.role.note_statuses(statuses)
             if self.role.is_elected and any(status.leader == me != one for one, status in statuses.items()):
-                self._leaderless_epochs = 0
+                self._election.epochs = 0
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
             self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
             others = filter(self._env.peers.is_current, self.role.in_sync[1:])
@@ -606,7 +602,7 @@ class Replica(Jobs):
     def _follow(self, leader: str, status: Status) -> None:
         role = self.role
         self._set_leader(leader)
-        self._votes, self._yields_ms, self._leaderless_epochs = None, 0.0, 0
+        self._campaign, self._yields_ms, self._election.epochs = None, 0.0, 0
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
@@ -674,18 +670,13 @@ class Replica(Jobs):
         me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
         voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
         able = [member for member in voters if self._verdict(member, voters)]
-        if self._votes is not None:  # a candidate that can no longer win must soon be free to serve DC_ONE
-            self._count_votes(statuses[me], self._period_ms if me in able else self._env.heartbeat_ms)
-            return
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
-            self._may_stand_ms = now_ms if self._may_stand_ms is None else self._may_stand_ms
-            if now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * self._period_ms):
-                is_fencing = self._verdict(me, voters) is not Verdict.CLEAN and self.copy.ballot.decision.lost
-                highest = max(status.epoch for status in statuses.values())
-                self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1)
+            self._seek_votes(voters, better, max(status.epoch for status in statuses.values()))
             return
         self._may_stand_ms = None
+        if self._campaign is not None:  # the voters' statuses may change before it can win again
+            self._campaign.votes.clear()
         absent = [self._env.peers.all[one] for one in self.shard.members if one not in statuses]
         is_alone = len(statuses) < self.shard.majority and all(peer.has_ended for peer in absent)
         if self.role is not None or able or any(status.role or status.leader for status in statuses.values()):
@@ -711,27 +702,42 @@ class Replica(Jobs):
     def _is_founding(self) -> bool:
         return all(map(is_new, self.statuses().values()))
 
-    def _stand(self, epoch: int) -> None:
-        own = self.status()
+    def _seek_votes(self, voters: dict[str, Status], better: int, highest: int) -> None:
+        """Of a replica that can win. `better` replicas stand before it. `highest` is the highest known epoch."""
+        env, me, clock = self._env, self._env.me, self._election
+        clock.advance(min(env.now_ms if one == me else env.peers.all[one].heard_ms for one in voters))
+        is_fencing = bool(self.copy.ballot.decision.lost) and self._verdict(me, voters) is not Verdict.CLEAN
+        if (campaign := self._campaign) is not None and campaign.is_fencing >= is_fencing:
+            self._count_votes(voters[me], campaign)
+            return
+        self._may_stand_ms = clock.now_ms if self._may_stand_ms is None else self._may_stand_ms
+        if clock.now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * clock.period_ms):
+            self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1, is_fencing)
+
+    def _stand(self, epoch: int, is_fencing: bool) -> None:
         self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
-        self._note_empty_start(own.position)
-        self._votes, self._may_stand_ms = {}, None
-        self._stood_ms, self._campaign_periods = self._env.now_ms, 2 + self._host.nonce() % 100 / 50
+        end_ms = self._election.now_ms + (2 + self._host.nonce() % 100 / 50) * self._election.period_ms
+        self._campaign, self._may_stand_ms = Campaign(is_fencing, end_ms), None
+        self._ask_for_votes(self._campaign)
+
+    def _ask_for_votes(self, campaign: Campaign) -> None:
+        """A request or a vote is lost if a synced write has interrupted the route. A repeated vote needs no write."""
+        campaign.asked_ms = self._env.now_ms
+        self._note_empty_start(self.copy.position)
         for member in self.shard.members:
             if member != self._env.me:
-                self._env.send(member, self.shard.name, VoteRequest(epoch, own.position))
+                self._env.send(member, self.shard.name, VoteRequest(self.copy.ballot.epoch, self.copy.position))
 
-    def _count_votes(self, own: Status, period_ms: float) -> None:
-        assert self._votes is not None
-        me, epoch = self._env.me, self.copy.ballot.epoch
-        if outcome := self._verdict(me, {**self._votes, me: own}):
+    def _count_votes(self, own: Status, campaign: Campaign) -> None:
+        me, epoch, votes = self._env.me, self.copy.ballot.epoch, campaign.votes
+        if outcome := self._verdict(me, {**votes, me: own}):
             has_wrong_clock = self.shard.name in self._env.irreplaceable
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
-            successor = better_holder(self.copy, self._votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
+            successor = better_holder(self.copy, votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
-                commit = max(status.commit for status in (own, *self._votes.values()))
+                commit = max(status.commit for status in (own, *votes.values()))
                 if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
@@ -743,13 +749,15 @@ class Replica(Jobs):
                 self.copy.promise(has_lost_writes=True, empty_at=self.copy.log.last + 1)
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
-            self._votes = None
+            self._campaign = None
             parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             leader.is_unclean = outcome is Verdict.UNCLEAN
             self._set_leader(me)
-        elif self._env.now_ms > self._stood_ms + self._campaign_periods * period_ms:
-            self._votes = None
+        elif self._election.now_ms > campaign.end_ms:
+            self._campaign = None
+        elif self._env.now_ms >= campaign.asked_ms + self._env.heartbeat_ms / 2:
+            self._ask_for_votes(campaign)
 
     def _has_lost_all(self, own: Status) -> bool:
         """Of an election's winner. A log that a change of the topology has prepared never starts without a position."""

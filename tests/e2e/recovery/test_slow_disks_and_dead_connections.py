@@ -16,7 +16,7 @@ EXTERNAL_PORT = 6390
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 SLOW_SYNC = b"""
 #include <unistd.h>
-int fsync(int fd) { if (!access(MARK, F_OK)) usleep(300000); return 0; }
+int fsync(int fd) { if (!access(MARK, F_OK)) usleep(1500000); return 0; }
 int fdatasync(int fd) { return fsync(fd); }
 """
 

@@ -59,12 +59,17 @@ def log_ids_in(directory: Path) -> set[int]:
 
 
 class ShardFiles:
-    """See replication.log.ports.Disk."""
+    """See replication.log.ports.Disk. `on_synced` follows each sync of a saved file, so that the supervisor does not
+    take several slow ones for a hang."""
 
-    def __init__(self, directory: Path, *, has_crashed: bool = False, first: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, directory: Path, *, has_crashed: bool = False, first: Callable[[], None] = lambda: None,
+        on_synced: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory = directory
         self._has_crashed = has_crashed
+        self._on_synced = on_synced
         self._spare = SpareSpace(directory / "spare", first)
         self._records: dict[str, SegmentFiles] = {}
         self._changes: ChangedKeysFile | None = None
@@ -138,9 +143,11 @@ class ShardFiles:
             file.flush()
             if sync:
                 os.fdatasync(file.fileno())
+                self._on_synced()
         fresh.replace(self._directory / name)
         if sync:
             sync_path(self._directory)
+            self._on_synced()
 
     def close(self) -> None:
         for records in self._records.values():
