@@ -18,7 +18,8 @@ Earlier releases do not update ENDS, so a node deletes it if one of them has run
 
 A file that is shortened under the running server also looks intact, because the server appends behind the gap. But the
 server counts the bytes that it has written. If the files have fewer, an empty file with the prefix GAP marks them until
-a rewrite has replaced them. It is empty so that it fits on a full disk.
+a rewrite has replaced them. It is empty so that it fits on a full disk. If the server ends before that comparison,
+append_only_sample.py finds the gap.
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -35,6 +36,7 @@ from typing import Final
 
 from dynomite_mp import checked_files, page_cache
 from dynomite_mp.atomic_file import sync_directory
+from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap
 from dynomite_mp.datastore.redis.append_only_scan import scan_commands
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
@@ -57,7 +59,7 @@ class Damaged(Exception):
     """No prefix of the files can be loaded."""
 
 
-def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> None:
+def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False, run_id: int = 0) -> None:
     """Make the files in the server's directory safe to load. Raise StoreError if that would drop the only copy."""
     try:
         if not (files := _files_in_order(directory)):
@@ -66,16 +68,18 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> N
             raise Damaged(f"{unreadable} has an unreadable sector")
         ends, is_current = _noted_ends(directory / FOLDER)
         needs_ends = has_replicas and is_current is False and not syncs_each
-        if (gap := next((path for path in files if _gap_mark(path).exists()), None)) and not has_replicas:
-            raise StoreError(
-                f"{gap} was shortened while the datastore ran, and no other node has its keys",
-                f"restore a backup, or give up the missing writes with: rm {_gap_mark(gap)}",
-            )
         while True:
             newest = files.pop(0)  # of those that stay
-            end, is_damaged = (0, True) if newest == gap else _scan(newest, has_replicas)
+            end, is_damaged = _scan(newest, has_replicas)
+            if gap := _evidence_of_gap(newest, end, run_id):
+                end, is_damaged = 0, True
+            if gap and not has_replicas:
+                raise StoreError(
+                    f"{newest} was shortened or changed while the datastore ran, and no other node has its keys",
+                    f"restore a backup, or give up the missing writes with: rm {' '.join(map(str, gap))}",
+                )
             is_short = end < ends[newest.name] if newest.name in ends else needs_ends and ".incr." in newest.name
-            if not files or newest == gap or is_short or end < newest.stat().st_size:
+            if not files or gap or is_short or end < newest.stat().st_size:
                 break
         if files and not (has_replicas and ".incr." in newest.name):
             raise Damaged(f"{newest} is damaged")
@@ -97,8 +101,14 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False) -> N
         _cut(newest, end, directory.parent, "is damaged" if is_damaged else "")
     if files or is_current is False:
         forget_ends(directory)
-    if gap:
-        _gap_mark(gap).unlink()
+    _remove(directory / FOLDER / SAMPLE)
+    _remove(_gap_mark(newest))
+
+
+def _evidence_of_gap(path: Path, end: int, run_id: int) -> list[Path]:
+    """Return the files that show a gap before `end`."""
+    marks = [_gap_mark(path)] if _gap_mark(path).exists() else []
+    return [*marks, path.with_name(SAMPLE)] if has_gap(path, end, run_id) else marks
 
 
 def files_in_use(directory: Path) -> list[Path]:
@@ -122,8 +132,13 @@ def _gap_mark(path: Path) -> Path:
 
 
 def forget_ends(directory: Path) -> None:
-    """Let `note_ends` begin anew. Raise OSError."""
-    if (path := directory / FOLDER / ENDS).exists():
+    """Delete the stored sizes and the sample. Raise OSError."""
+    _remove(directory / FOLDER / ENDS)
+    _remove(directory / FOLDER / SAMPLE)
+
+
+def _remove(path: Path) -> None:
+    if path.exists():
         path.unlink()
         sync_directory(path.parent)
 

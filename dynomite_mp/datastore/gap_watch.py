@@ -18,6 +18,7 @@ from typing import Final
 import hiredis
 
 from dynomite_mp.datastore import append_only
+from dynomite_mp.datastore.append_only_sample import take_sample
 from dynomite_mp.protocol.redis.requests import request
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -31,8 +32,9 @@ WRITTEN: Final = re.compile(rb"(?s)\nloading:0\r.*\naof_current_size:(\d+)\r\nao
 class GapWatch:
     """Its calls block, so they run in the thread that syncs the files."""
 
-    def __init__(self, directory: Path, socket_path: str) -> None:
+    def __init__(self, directory: Path, socket_path: str, run_id: int) -> None:
         self._directory = directory
+        self._run_id = run_id
         self._socket_path = socket_path
         self._rewritten: tuple[Path | None, float] = None, -math.inf
 
@@ -44,8 +46,12 @@ class GapWatch:
             sock.connect(self._socket_path)
             written, base = _counts(sock)
             counted = [path for path in files if base or ".base." not in path.name]  # a new server omits its base file
-            missing = written - sum(path.stat().st_size for path in counted)
-            if missing <= 0 or _counts(sock)[0] < written or files != append_only.files_in_use(self._directory):
+            sizes = [path.stat().st_size for path in counted]
+            if not written or _counts(sock)[0] < written or files != append_only.files_in_use(self._directory):
+                return
+            if (missing := written - sum(sizes)) <= 0:
+                if ".incr." in files[-1].name and sizes[-1] + missing > 0:
+                    take_sample(files[-1], sizes[-1] + missing, self._run_id)
                 return
             try:
                 append_only.note_gap(files)

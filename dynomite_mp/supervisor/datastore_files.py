@@ -42,8 +42,8 @@ def prepare(parts: Boot, *, drops_damaged_keys: bool = False) -> None:
         options = replace(store.disk_options, has_replicas=has_replicas(parts), drops_damaged_keys=drops_damaged_keys)
         managed.write_disk_options(options)
     elif store.has_append_only_file:
-        syncs_each = not parts.config.datastore_sync_ms
-        append_only.check(Path(store.directory), has_replicas=has_replicas(parts), syncs_each=syncs_each)
+        directory, syncs_each = Path(store.directory), not parts.config.datastore_sync_ms
+        append_only.check(directory, has_replicas=has_replicas(parts), syncs_each=syncs_each, run_id=parts.run_id)
     _note_clock(parts)
 
 

@@ -38,7 +38,9 @@ def file_sync_of(context: WorkerContext) -> "FileSync | None":
     files = context.dialect.log_files
     pause_s = context.config.datastore_sync_ms / 2000 or PAUSE_S
     socket_path = context.datastore.address.path if context.datastore else None
-    return FileSync(context.data_dir, files, pause_s, socket_path=socket_path) if has_log and files else None
+    if not (has_log and files):
+        return None
+    return FileSync(context.data_dir, files, pause_s, socket_path=socket_path, run_id=context.run_id)
 
 
 class FileSync:
@@ -46,12 +48,12 @@ class FileSync:
 
     def __init__(
         self, data_dir: Path, files: Sequence[str], pause_s: float = PAUSE_S, folder: str = "datastore",
-        socket_path: str | None = None,
+        socket_path: str | None = None, run_id: int = 1,
     ) -> None:  # fmt: skip
         self._pause_s = pause_s
         self._directory = data_dir / folder
         self._files = files
-        self._gaps = GapWatch(self._directory, socket_path) if socket_path else None
+        self._gaps = GapWatch(self._directory, socket_path, run_id) if socket_path else None
         self._trouble = self._ends_trouble = self._gaps_trouble = self.alert = ""
         self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
         self._mark = data_dir / MARK

@@ -254,3 +254,19 @@ def test_an_append_only_file_that_is_shortened_under_its_server_is_rewritten(nod
     os.truncate(shortened := damage.append_only_files(node)[-1], 0)
     wait_for(lambda: node.call("INCR", "after") and not shortened.exists(), 60, "the rewrite")
     assert node.restart().call("EXISTS", "before", "after") == 2
+
+
+def test_a_shortened_append_only_file_is_noticed_although_its_server_dies_before_the_next_sync():
+    with log_stage(datastore_persistence="aof_everysec", **PATIENT) as stage:
+        leader, victim, _ = leader_first(stage.cluster)
+        assert leader.call("SET", "before", 1) == b"OK"
+        wait_for(lambda: stored(victim, "EXISTS", "before") == 1, 30, "the first write")
+        path = damage.append_only_files(victim)[-1]
+        wait_for(lambda: (sample := path.with_name("sample")).exists() and sample.stat().st_size, 30, "a sample")
+        os.kill(victim.pid_of("replication"), signal.SIGSTOP)
+        os.truncate(path, 0)
+        assert leader.call("SET", "after", 1) == b"OK"
+        wait_for(lambda: stored(victim, "EXISTS", "after") == 1, 30, "the second write")
+        kill(victim)
+        start(victim)
+        wait_for(lambda: stored(victim, "EXISTS", "before", "after") == 2, 30, "both keys")

@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp import page_cache
 from dynomite_mp.datastore import append_only
+from dynomite_mp.datastore.append_only_sample import take_sample
 from dynomite_mp.errors import StoreError
 from dynomite_mp.node import identity
 from dynomite_mp.protocol.redis.requests import request
@@ -126,6 +127,22 @@ def test_a_file_with_a_gap_is_not_loaded(folder):
     append_only.check(folder.parent, has_replicas=True)
     assert not (folder / FIRST).read_bytes() and kept(folder)[0].read_bytes() == WHOLE + TRANSACTION
     append_only.check(folder.parent, has_replicas=False)
+
+
+@pytest.mark.parametrize(
+    ("left", "appended", "run_id", "is_cut"),
+    [(0, 1, 2, True), (99, 1, 2, True), (50, 200, 2, True), (50, 1, 1, True), (50, 0, 2, False), (100, 1, 1, False)],
+)
+def test_a_start_finds_a_gap_by_the_last_sample(folder, left, appended, run_id, is_cut):
+    (path := folder / FIRST).write_bytes(TRANSACTION * 100)
+    take_sample(path, path.stat().st_size, 1)
+    path.write_bytes(content := TRANSACTION * left + WHOLE * appended)
+    if is_cut:
+        with pytest.raises(StoreError, match="was shortened"):
+            append_only.check(folder.parent, has_replicas=False, run_id=run_id)
+    append_only.check(folder.parent, has_replicas=True, run_id=run_id)
+    assert path.read_bytes() == (b"" if is_cut else content)
+    append_only.check(folder.parent, has_replicas=False, run_id=run_id)
 
 
 def with_manifest(text):
