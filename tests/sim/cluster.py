@@ -38,6 +38,7 @@ class SimNode:
     gone: bool = False
     """It left for good, or its machine is no more."""
     mailbox: list[tuple[Address, bytes]] = field(default_factory=list)
+    address_changes: dict[int, int] = field(default_factory=dict)
     last_version: int = 0
     shown: dict[int, str] = field(default_factory=dict)
     """Snapshots of this life by version, as text."""
@@ -71,6 +72,7 @@ class SimNode:
         rng = Random(cluster.rng.getrandbits(64))
         # Clocks of different machines have nothing to do with each other.
         self.membership = Membership(identity, rng, cluster.now_ms, timings=cluster.timings, key=cluster.key)
+        self.m.view.address_changes = self.address_changes
         cluster.network.attach(self.address, self)
         self.take(self.m.start(cluster.now_ms, cluster.seeds_for(self)))
 

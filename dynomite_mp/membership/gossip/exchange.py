@@ -2,6 +2,7 @@
 
     joining     EXCHANGE, empty   --> a few seeds, again every join_retry_ms;   RECORDS of everything <--
     later       EXCHANGE, digests --> a member that differs, or periodically any; RECORDS of what either is missing
+    admitting   EXCHANGE, empty   --> a stranger (admission.py);                RECORDS of everything <--
     always      PING              --> one member that is down, or a seed that never answered
     waiting     PING              --> the node that holds this node's place or id, until it answers
 
@@ -14,13 +15,14 @@ Not here: what the records change (membership.py).
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from dynomite_mp.membership.gossip.admission import Admission
 from dynomite_mp.membership.gossip.failure import Timings
-from dynomite_mp.membership.gossip.own_record import OwnRecord, gives_way
+from dynomite_mp.membership.gossip.own_record import OwnRecord
 from dynomite_mp.membership.gossip.packets import ENTRIES_LIMIT, Kind, Packet, batches
 from dynomite_mp.membership.gossip.post import Post
 from dynomite_mp.membership.gossip.probe import NEVER_MS, Prober
-from dynomite_mp.membership.gossip.record import Address, Member, News
-from dynomite_mp.membership.gossip.view import View, ranges, settled_news
+from dynomite_mp.membership.gossip.record import LARGEST_ID, Address, Member
+from dynomite_mp.membership.gossip.view import View, ranges
 
 if TYPE_CHECKING:
     from random import Random
@@ -37,6 +39,7 @@ class Exchanger:
         self, own: OwnRecord, view: View, prober: Prober, post: Post, timings: Timings, rng: "Random", now_ms: int
     ) -> None:
         self.contacts: tuple[Address, ...] = ()
+        self.admission = Admission(own.node_id, view, post)
         self._own = own
         self._view = view
         self._prober = prober
@@ -46,7 +49,7 @@ class Exchanger:
         self._alone_ms = now_ms + timings.join_alone_ms
         self._next_join_ms = now_ms
         self._next_exchange_ms = now_ms + timings.exchange_interval_ms
-        self._next_mismatch_ms = now_ms
+        self._next_mismatch_ms = self._next_stranger_ms = now_ms
         self._mismatch_since_ms = NEVER_MS
         self._next_reconnect_ms = now_ms + timings.reconnect_interval_ms
         self._answers_left = ANSWERS_PER_S
@@ -69,6 +72,14 @@ class Exchanger:
             numbers.append(self._post.sequence())
             self._post.send(to, Kind.EXCHANGE, (numbers[-1], low, high, entries), member)
         return numbers
+
+    def _ask_for_all(self, to: Address) -> list[int]:
+        """Ask for a whole view. Digests would hide a record that is no newer, but has another address."""
+        self._post.figures.exchanges += 1
+        number = self._post.sequence()
+        self.admission.expect(number, is_from_seed=to in self.contacts)
+        self._post.send(to, Kind.EXCHANGE, (number, 0, LARGEST_ID, []))
+        return [number]
 
     def on_exchange(self, source: Address, packet: Packet, now_ms: int) -> None:
         if now_ms >= self._answers_until_ms:
@@ -101,18 +112,16 @@ class Exchanger:
                 if not any(parts is None or parts for parts in numbers.values()):
                     self._tries.clear()
                     self._prober.answered[contact] = self._prober.answered.get(contact, 0)
-                    self._own.join(asked=True)
+                    self._own.join(asked=bool(self._view.members))
                 return
-
-    def refuse_clone(self, news: News, known: Member | None) -> bool:
-        """Return whether the update is from a clone of a live member. If so, send it the member's record."""
-        if known is None or not known.is_present or news.profile is None or not gives_way(news.profile, known.profile):
-            return False
-        self._post.send(news.profile.address, Kind.RUMOURS, (), None, [settled_news(known).encode()])
-        return True
 
     def compare(self, source: Address, packet: Packet, now_ms: int) -> None:
         """Look at the fingerprint of a packet that came; ask its sender when views stay different."""
+        if self.admission.is_stranger(packet):
+            if packet.address_hash and self._own.joined and now_ms >= self._next_stranger_ms:
+                self._next_stranger_ms = now_ms + self._timings.gossip_interval_ms
+                self._ask_for_all(source)
+            return
         if packet.fingerprint == self._view.fingerprint:
             self._mismatch_since_ms = NEVER_MS
             self._own.agree()
@@ -153,7 +162,8 @@ class Exchanger:
         elif now_ms >= self._next_join_ms:
             self._next_join_ms = now_ms + self._timings.join_retry_ms
             for contact in self._rng.sample(self.contacts, min(JOIN_CONTACTS, len(self.contacts))):
-                self._tries[contact] = dict.fromkeys(self.ask(contact))
+                numbers = self.ask(contact) if self._view.members else self._ask_for_all(contact)
+                self._tries[contact] = dict.fromkeys(numbers)
 
     def _ping_holder(self, address: Address, node_id: int, now_ms: int) -> None:
         if self._prober.answered.get(address) == node_id:
@@ -171,6 +181,8 @@ class Exchanger:
         if lost:
             address, called = self._rng.choice(lost)
             self._prober.call(address, called, now_ms)
+            if not self._view.members:
+                self._ask_for_all(address)  # a seed may answer the PING from another address than its listed one
 
     def _is_met(self, contact: Address) -> bool:
         """Return whether a live member has answered at this address, although it advertises another one."""

@@ -9,6 +9,7 @@
     probe        liveness probes                                          rumours    updates to pass on
     exchange     joining, comparing whole views, finding lost members     snapshot   the topology for other processes
     guests       Netflix Dynomite nodes and unresponsive seeds            failure    timings
+    admission    whose updates are believed
 
 The state machine has no socket, no clock and no randomness of its own: `now_ms` (any clock that never goes back) and a
 Random are passed in, and its actions are returned. So a whole cluster of them runs in the simulator (tests/sim).
@@ -118,14 +119,16 @@ class Membership:
         except BadNews:
             figures.bad_packets += 1
             return self._finish()
-        if packet.sender == self.own.node_id and source == self.own.member.address:
-            return self._finish()  # one of the seeds is this node itself
-        if (sender := self.view.members.get(packet.sender)) is not None:
+        is_own = packet.sender == self.own.node_id and source == self.own.member.address  # a seed may be this node
+        if is_own or not self._exchanger.admission.screen(source, packet):
+            return self._finish()
+        updates = self._exchanger.admission.admit(packet)
+        if updates is not None and (sender := self.view.members.get(packet.sender)) is not None:
             sender.stamp = packet.stamp
-        from_exchange = packet.kind is Kind.RECORDS
-        for raw in packet.rumours:
-            self._hear(raw, from_exchange=from_exchange)
-        self._act(source, packet)
+        for raw in updates or ():
+            self._hear(raw, from_exchange=packet.kind is Kind.RECORDS)
+        if updates is not None or packet.kind is not Kind.RECORDS:
+            self._act(source, packet)
         return self._finish()
 
     def tick(self, now_ms: int) -> Outputs:
@@ -385,8 +388,6 @@ class Membership:
         """Apply an update about another member, and pass it on."""
         known = self.view.members.get(news.node_id)
         profile = news.profile or (known.profile if known else None)
-        if self._exchanger.refuse_clone(news, known):
-            return
         if profile and profile.place == self.own.member.profile.place and not self.own.hear_rival(news, profile):
             return
         before = (known.liveness, known.profile) if known else None

@@ -34,11 +34,6 @@ ASKED_CLAIM = 1
 """Claim of a node that has compared its view with others."""
 
 
-def gives_way(newcomer: Profile, holder: Profile) -> bool:
-    """Of two live nodes with one id, one that has announced itself without asking gives way, whatever its boot."""
-    return newcomer.address != holder.address and newcomer.claim < ASKED_CLAIM <= holder.claim
-
-
 @dataclass(frozen=True, slots=True)
 class Identity:
     """Who this node is when it starts."""
@@ -210,8 +205,7 @@ class OwnRecord:
         own, other = self.member.profile, news.profile
         if other is None or other.address == own.address:
             return False
-        is_newer = news.rank > self.member.rank and not gives_way(other, own)
-        return is_newer or gives_way(own, other) or not self.announced
+        return news.rank > self.member.rank or own.claim < ASKED_CLAIM <= other.claim or not self.announced
 
     def _keep_claim(self, claim: int) -> None:
         """Raise the claim to at least this value, because an earlier run had it or because no node objects."""

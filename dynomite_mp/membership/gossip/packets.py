@@ -1,10 +1,12 @@
 """The format of gossip packets. Each is one self-contained datagram, and may arrive in any order and more than once.
 
-    "DG" version flags [HMAC-SHA256, 32 bytes] msgpack [kind, sender, fingerprint, stamp, body, rumours]
+    "DG" version flags [HMAC-SHA256] msgpack [kind, sender, fingerprint, stamp, body, rumours, address, changes]
 
 `sender` is a node id, `fingerprint` sums up its view of the cluster (view.py), `stamp` is its hybrid
 clock. The body depends on the kind; rumours ride on every kind: each is either News as a list
 (record.py) or a record of Netflix Dynomite's gossip text as a string. Later versions may append to every list.
+`address` is a hash of the address that the sender announces, or 0 while it is not announced (admission.py).
+`changes` counts how often its data_dir has been started at another address.
 
     PING      [seq, target]                answered by ACK; target 0: whoever listens there
     ACK       [seq, responder]             responder is the target also when a relay passes it on
@@ -22,6 +24,7 @@ are; rumours are only known to be a list. With a key, nothing without its HMAC i
 
 import contextlib
 import hmac
+import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -29,7 +32,7 @@ from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.membership.gossip.record import LARGEST_ID, LARGEST_NUMBER, NAME_LIMIT, BadNews, is_id
+from dynomite_mp.membership.gossip.record import LARGEST_ID, LARGEST_NUMBER, NAME_LIMIT, Address, BadNews, is_id
 
 MAGIC = b"DG"
 VERSION = 1
@@ -45,7 +48,6 @@ ENTRIES_LIMIT = 64
 
 _PLAIN_HEAD = MAGIC + bytes([VERSION, 0])
 _SIGNED_HEAD = MAGIC + bytes([VERSION, SIGNED])
-_ARRAY_OF_6 = b"\x96"
 
 
 class Kind(IntEnum):
@@ -70,6 +72,13 @@ class Packet:
     stamp: int
     body: list[Any]
     rumours: list[Any]
+    address_hash: int | None = None
+    """None from a release before 0.4.0."""
+    address_changes: int = 0
+
+
+def address_hash(address: Address) -> int:
+    return zlib.crc32(f"{address[0]}:{address[1]}".encode()) or 1
 
 
 @dataclass(slots=True)
@@ -80,11 +89,14 @@ class Writer:
     key: bytes | None = None
     stamp: int = 0
 
-    def encode(self, kind: Kind, fingerprint: int, body: Sequence[Any], rumours: Sequence[bytes] = ()) -> bytes:
-        """Return a packet. The rumours must be encoded already."""
+    def encode(
+        self, kind: Kind, fingerprint: int, body: Sequence[Any], rumours: Sequence[bytes] = (), tail: Sequence[int] = ()
+    ) -> bytes:
+        """Return a packet. The rumours must be encoded already. `tail` has the fields after them."""
         front = msgpack.packb((kind, self.sender, fingerprint, self.stamp, body))
         # The rumours become the sixth element of the array just packed, without being packed again.
-        content = b"".join((_ARRAY_OF_6, memoryview(front)[1:], _array_head(len(rumours)), *rumours))
+        back = _array_head(len(rumours)), *rumours, *map(msgpack.packb, tail)
+        content = b"".join((_array_head(6 + len(tail)), memoryview(front)[1:], *back))
         if self.key is None:
             return _PLAIN_HEAD + content
         return _SIGNED_HEAD + _mac(self.key, content) + content
@@ -131,7 +143,7 @@ class BadMac(BadNews):
 def _check(plain: Any) -> Packet:
     if not isinstance(plain, list) or len(plain) < 6:
         raise BadNews("a packet is a longer list")
-    kind, sender, fingerprint, stamp, body, rumours, *_ = plain
+    kind, sender, fingerprint, stamp, body, rumours, *tail = plain
     if type(kind) is not int or kind not in _BODIES or not is_id(sender):
         raise BadNews("a packet has a wrong kind or sender")
     if not _is_number(fingerprint, LARGEST_ID) or not _is_number(stamp, LARGEST_ID):
@@ -141,7 +153,8 @@ def _check(plain: Any) -> Packet:
     shape = _BODIES[Kind(kind)]
     if len(body) < len(shape) or not all(fits(value) for fits, value in zip(shape, body, strict=False)):
         raise BadNews(f"a packet of kind {kind} has a wrong body")
-    return Packet(Kind(kind), sender, fingerprint, stamp, body, rumours)
+    origin = tail[:2] if len(tail) >= 2 and all(map(_sequence, tail[:2])) else ()
+    return Packet(Kind(kind), sender, fingerprint, stamp, body, rumours, *origin)
 
 
 def _is_number(value: Any, largest: int) -> bool:

@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
 from dynomite_mp.membership.gossip.failure import Timings, retransmissions
-from dynomite_mp.membership.gossip.packets import PACKET_BYTES, Kind, Writer
+from dynomite_mp.membership.gossip.packets import PACKET_BYTES, Kind, Writer, address_hash
 from dynomite_mp.membership.gossip.record import Address, Liveness, Member
 from dynomite_mp.membership.gossip.rumours import Rumours
 from dynomite_mp.membership.gossip.view import View
@@ -47,6 +47,8 @@ class Happened(Enum):
     """Another node has taken this node's tokens."""
     TWIN = auto()
     """Another live node has this node's id, for example after the data directory was copied."""
+    CONFLICT = auto()
+    """A stranger is ignored, because one of the two clusters may be a copy of the other; see admission.py."""
     BOOT_BEHIND = auto()
     """The others know a higher boot number of this node, for example after an old data directory was restored."""
     REFUTED = auto()
@@ -119,13 +121,16 @@ class Post:
         room_bytes = PACKET_BYTES - _HEAD_ROOM_BYTES - sum(map(len, notice))
         if len(self.rumours):
             notice += self.rumours.take(room_bytes, self._times_told())
-        self._put(to, self._writer.encode(kind, self._view.fingerprint, body, notice))
+        self._put(to, kind, body, notice)
 
     def send_records(self, to: Address, body: Sequence[Any], records: Sequence[bytes]) -> None:
         """A packet with these records and nothing else."""
-        self._put(to, self._writer.encode(Kind.RECORDS, self._view.fingerprint, body, records))
+        self._put(to, Kind.RECORDS, body, records)
 
-    def _put(self, to: Address, data: bytes) -> None:
+    def _put(self, to: Address, kind: Kind, body: Sequence[Any], rumours: Sequence[bytes]) -> None:
+        address = address_hash(self._view.own.address) if self._view.own else 0
+        changes = self._view.address_changes.get(self._writer.sender, 0)
+        data = self._writer.encode(kind, self._view.fingerprint, body, rumours, (address, changes))
         self._outputs.packets.append((to, data))
         self.figures.packets_out += 1
         self.figures.bytes_out += len(data)

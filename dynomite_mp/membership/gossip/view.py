@@ -50,6 +50,8 @@ class View:
         self.fingerprint = 0
         self.replaced: list[tuple[Member, int]] = []
         """Members that lost their place and the new holder's id, until the owner of this view takes them."""
+        self.address_changes: dict[int, int] = {}
+        """How often each node has changed its address, by id. The owner keeps this across restarts."""
         self._own_hash = 0
         self._present: list[Member] | None = None
 
@@ -68,6 +70,11 @@ class View:
 
     def down(self) -> list[Member]:
         return [member for member in self.members.values() if member.liveness is Liveness.DOWN]
+
+    def holders(self, node_id: int, place: Place) -> list[Member]:
+        """Return the live members that have this id or this place, including this node."""
+        found = self.own, self.members.get(node_id), self.members.get(self.places.get(place, 0))
+        return [m for m in found if m and m.is_present and (m.node_id == node_id or m.profile.place == place)]
 
     def apply(self, news: News, now_ms: int) -> Outcome:
         """Apply an update about another member."""
@@ -144,9 +151,9 @@ class View:
     # -- exchange of whole views ---------------------------------------------------------------------------------------
 
     def _all(self) -> Iterator[Member]:
-        yield from self.members.values()
         if self.own:
             yield self.own
+        yield from self.members.values()
 
     def entries(self) -> list[Entry]:
         """All that is known, as [id, boot, incarnation, liveness], sorted by id."""

@@ -28,12 +28,13 @@ from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.gossip.own_record import Identity
-from dynomite_mp.membership.gossip.post import Event
+from dynomite_mp.membership.gossip.post import Event, Happened
 from dynomite_mp.membership.gossip.record import Profile
 from dynomite_mp.membership.gossip.seeds import SeedList
 from dynomite_mp.protocol.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
+from dynomite_mp.workers.gossip.address_changes import AddressChanges
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of
 from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised
 from dynomite_mp.workers.links.security import SECURITY
@@ -55,6 +56,7 @@ class GossipWorker(Worker):
         self._ticks = 0
         self._topology = (0, b"")
         self._sockets: GossipSockets | None = None
+        self._changes: AddressChanges | None = None
         self._text_sender: asyncio.Task[None] | None = None
         self._following: asyncio.Task[None] | None = None
 
@@ -119,6 +121,10 @@ class GossipWorker(Worker):
         self._sockets = GossipSockets(settings, source, self._on_topology, self._on_event)
         self._sockets.membership.set_keys(signing_keys(SECURITY.identity))
         self._sockets.membership.own.has_map = self._has_map()
+        if settings.gossips:
+            self._changes = AddressChanges(self.context.data_dir, self.context.node_id, profile.address)
+            self._changes.save()
+            self._sockets.membership.view.address_changes = self._changes.counts
         await self._sockets.start()
         if settings.gossips:
             sending = send_text_forever(self._sockets.membership, settings.listen[0], settings.interval_ms / 1000)
@@ -129,6 +135,8 @@ class GossipWorker(Worker):
             self._text_sender.cancel()
         if self._sockets is not None:
             await self._sockets.close()
+        if self._changes is not None:
+            self._changes.save()
 
     # ---- from the protocol
 
@@ -148,7 +156,8 @@ class GossipWorker(Worker):
 
     def _on_event(self, event: Event) -> None:
         host, port = event.address
-        logger.info("member %s:%d: %s %s", host, port, event.happened.name.lower(), event.detail)
+        level = logging.WARNING if event.happened is Happened.CONFLICT else logging.INFO
+        logger.log(level, "member %s:%d: %s %s", host, port, event.happened.name.lower(), event.detail)
 
     # ---- from the rings
 
@@ -186,6 +195,8 @@ class GossipWorker(Worker):
     def tick(self) -> None:
         """Report refused gossip. Periodically ping every reader; the answers go to the debug log."""
         self._report_strangers()
+        if self._changes is not None:
+            self._changes.save()
         self._ticks += 1
         if self._ticks % PROBE_EVERY == 0:
             for endpoint, proxy in self.proxies:

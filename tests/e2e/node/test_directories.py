@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp import checked_files
 from dynomite_mp.config.reading import runtime_name
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.ipc.segment import forget
@@ -16,6 +17,7 @@ from dynomite_mp.local_cluster.cluster import LocalCluster
 from dynomite_mp.local_cluster.layout import Layout
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.workers.cluster_view import read_stored
+from dynomite_mp.workers.gossip import address_changes
 from tests.kit.admin_port import document, get
 from tests.kit.nodes import PEER_PORT, seed_line, wait_for
 from tests.kit.scenarios import moves
@@ -160,3 +162,36 @@ def test_the_cleanup_of_old_temporary_files_skips_a_running_node(nodes, tmp_path
     subprocess.run(["systemd-tmpfiles", "--clean", "-"], input=f"e {top} - - - 0\n", text=True, check=True)
     assert not (top / "other").exists()
     assert {"lock", "users-in-force"} <= {path.name for path in (top / "run").iterdir()}
+
+
+def test_a_copy_of_the_cluster_with_one_original_seed_changes_no_key(nodes):
+    def start_all(some):
+        for node in some:
+            node.start(wait=False)
+        for node in some:
+            node.wait_ready(60)
+
+    conf = {"enable_gossip": True, "write_consistency": "DC_QUORUM", "read_consistency": "DC_QUORUM"}
+    members, copies = (nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **conf) for _ in range(2))
+    start_all(members)
+    write_at(members[0])
+    for member, copy in zip(members, copies, strict=True):
+        member.stop()
+        shutil.copytree(member.directory / "data", copy.directory / "data")
+        write_at(member.start())
+    start_all(copies)
+    wait_for(lambda: copies[0].call("SET", "key1", "copy") == b"OK", 30, "a write at the copy")
+    files = [copy.directory / "data" / address_changes.FILE for copy in copies]
+    wait_for(lambda: all(len(checked_files.read(file)["counts"]) == 3 for file in files), 30, "the stored counts")
+    for copy in copies:
+        copy.stop()
+    members[0].stop()
+    wait_for(lambda: members[2].call("SET", "later", "kept") == b"OK", 30, "a write after the copy")
+    copies.pop()
+    for copy, other in zip(copies, reversed(copies), strict=True):
+        copy.conf["dyn_seeds"] = [seed_line(other), seed_line(members[2])]
+    start_all(copies)
+    copies[0].logged("its gossip is ignored", 30)
+    members[0].start()
+    for member in members:
+        wait_for(lambda one=member: one.call("MGET", "key1", "later") == [b"1", b"kept"], 30, "the original keys")

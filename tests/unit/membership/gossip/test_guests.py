@@ -187,6 +187,7 @@ def test_news_of_c_nodes_travel_among_our_own():
     first, second = node(), node(number=2)
     first.take_guest_records(0, *parse(f"dc1$r3$7,{WALL_S},4,10.0.0.7"))
     tell(first, member_news(2, rack="r1", token=2))
+    tell(second, member_news(1, rack="r1", token=1))
     packets = []
     while not any("10.0.0.7" in data.decode("latin-1") for _, data in packets):
         packets = first.tick(first._wakeup_ms).packets

@@ -236,6 +236,80 @@ def test_a_clone_replaces_neither_a_running_nor_a_restarting_member(has_id, is_i
         assert holds_place(member, peers) and member.m.announced
 
 
+def start_copies(cluster: Cluster, members: list[SimNode], *, has_id: bool) -> list[SimNode]:
+    """Start copies of the members as a cluster of their own. Then give each the last node's address as a seed."""
+    other = Cluster(cluster.rng, Weather())
+    other.network = cluster.network
+    for member in members:
+        profile = replace(member.profile, host=member.profile.host + "0")
+        other.nodes.append(SimNode(other, member.node_id + (not has_id), profile, member.boot + 5))
+    for copy in other.nodes:
+        copy.address_changes[copy.node_id] = int(has_id)
+        copy.start()
+    run(cluster, 3000)
+    for copy in other.nodes:
+        copy.take(copy.m.set_seeds(cluster.now_ms, (), [cluster.nodes[-1].address]))
+    return other.nodes
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("has_id", [False, True])
+@pytest.mark.parametrize(("nodes", "copied"), [(3, 2), (3, 3), (2, 2)])
+def test_a_copy_of_the_cluster_replaces_no_member_during_a_rolling_restart(nodes, copied, has_id, seed):
+    cluster = small(nodes, seed=seed)
+    copies = start_copies(cluster, cluster.nodes[:copied], has_id=has_id)
+    for member in cluster.nodes:
+        for step in (member.crash, member.start):
+            step()
+            run(cluster, 6000)
+            assert all(holds_place(node, cluster.working()) for node in cluster.nodes)
+            assert all(holds_place(copy, copies) for copy in copies)
+    assert all(node.m.announced for node in cluster.nodes + copies)
+    assert any(event.happened is Happened.CONFLICT for _, _, event in cluster.history)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("has_id", [False, True])
+def test_members_that_moved_together_and_met_each_other_first_rejoin(has_id, seed):
+    cluster = small(3, seed=seed)
+    *former, last = cluster.nodes
+    moved = start_copies(cluster, former, has_id=has_id)
+    for member in former:
+        member.crash()
+    run(cluster, 12000)
+    assert all(holds_place(node, [*moved, last]) and len(node.m.view.present()) == 2 for node in [*moved, last])
+
+
+def test_a_restarted_copy_does_not_replace_a_member_that_is_down():
+    cluster = small(3)
+    member, *peers = cluster.nodes
+    copies = start_copies(cluster, cluster.nodes, has_id=True)
+    for node in (member, *copies):
+        node.crash()
+    run(cluster, 6000)
+    copies[0].cluster = cluster  # all its seeds are originals now
+    copies[0].start()
+    run(cluster, 10000)
+    assert holds_place(member, peers) and not copies[0].m.view.members
+
+
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_a_member_returns_with_its_original_data_dir_after_a_move(is_isolated):
+    cluster = small(3)
+    member, *peers = cluster.nodes
+    member.crash()
+    (moved,) = start_copies(cluster, [member], has_id=True)
+    run(cluster, 8000)
+    assert holds_place(moved, peers)
+    moved.crash()
+    cluster.network.partition(lambda a, b: is_isolated and member.address in (a, b))
+    member.start()
+    run(cluster, 3000)
+    cluster.network.partition(None)
+    run(cluster, 8000)
+    assert holds_place(member, peers)
+
+
 @pytest.mark.parametrize("is_isolated", [False, True])
 def test_a_crashed_member_may_start_at_another_address(is_isolated):
     cluster = small(3)
