@@ -34,12 +34,14 @@ class _Incomplete(Exception):
     """A key has no form that the file can hold."""
 
 
-def export(backup: Backup, path: Path, options: LoadOptions, progress: Progress, *, is_native: bool) -> Outcome:
+def export(
+    backup: Backup, path: Path, options: LoadOptions, progress: Progress, *, is_native: bool, overwrites: bool
+) -> Outcome:
     with backup.parts(options.work_dir, progress) as parts, KeySet() as local_keys:
         exporter = _Exporter(backup, options, progress, local_keys)
         pieces = exporter.rdb(parts, is_native=is_native, replaced=path if path.exists() else None)
         with contextlib.suppress(_Incomplete):  # the outcome names the keys
-            write_file(path, compressed(pieces) if path.suffix == ".gz" else pieces)
+            write_file(path, compressed(pieces) if path.suffix == ".gz" else pieces, replaces=overwrites)
     tally = exporter.tally
     return Outcome(0 if tally.failed.count else tally.written, tally.expired, tally.failed)
 

@@ -278,7 +278,8 @@ class Loader:
 
     def prepare_cluster(self, checkpoint: Checkpoint, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
         """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
-        if self.first_key():
+        if found := self.first_key():
+            self.refuse_keys(found)  # clients may have begun to write while the source was read
             self._check_and_confirm(batches, libraries)
         self.has_begun = True
         if self.options.replaces or not (self.options.merges or self.options.pattern):

@@ -66,7 +66,9 @@ def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: 
     """Make a change, and show its progress. It goes on if this command is interrupted."""
     config, text = load(conf), changes_text(**changes)
     planned = request(config, "POST", f"/topology/plan/{text}") if changes["remove"] or changes["lost"] else {}
-    if planned.get("changes") and not planned.get("refusal"):
+    if planned.get("changes"):
+        if planned.get("refusal"):  # the cause may end before the order arrives, which nobody has confirmed
+            fail(planned["refusal"], ExitCode.FAILURE)
         leaving = ", ".join(row["address"] for row in planned["nodes"] if row["action"] in ("leaves", "lost"))
         keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
         for warning in planned["warnings"]:

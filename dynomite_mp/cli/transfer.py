@@ -220,7 +220,10 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
             chosen = CreateOptions(allows_stale=options["allow_stale"])
             manifest = Creation(Cluster(access_of(options)), place, chosen, run.progress).run()
         backup = Backup(place, manifest, options["at"], options["server"])
-        outcome = export(backup, path, load_options(options), run.progress, is_native=options["native"])
+        outcome = export(
+            backup, path, load_options(options), run.progress,
+            is_native=options["native"], overwrites=options["overwrite"],
+        )  # fmt: skip
         report(run, outcome, f"{path}: exported", file=str(path))
 
 

@@ -5,6 +5,7 @@ from unittest import mock
 
 import pytest
 
+from dynomite_mp.backup import catalog
 from dynomite_mp.backup.importer import Importer
 from dynomite_mp.backup.location import Directory, LocationError
 from dynomite_mp.backup.target import RedisTarget
@@ -104,3 +105,17 @@ def test_only_an_unfinished_restore_stays_recorded(node, place):
 def test_a_read_only_location_can_be_restored(node, place):
     with mock.patch.object(Directory, "write", side_effect=LocationError("read-only")):
         assert "do not prune" in succeeds("restore", place, "--replace", *at(node))["notes"][0]
+
+
+def test_a_restore_refuses_keys_that_clients_write_while_it_checks_the_files(node, place):
+    run(node, ("FLUSHALL",))
+    with before(catalog, "check_files", lambda: run(node, ("SET", 1, "new"))):
+        assert "already has keys" in fails("restore", place, *at(node))
+    assert node.call("GET", 1) == b"new"
+
+
+def test_an_export_keeps_a_file_that_appears_while_it_runs(place, tmp_path):
+    path = tmp_path / "dump.rdb"
+    with before(catalog, "check_files", lambda: path.write_text("another export")):
+        assert "exists already" in fails("export", place, path)
+    assert path.read_text() == "another export"
