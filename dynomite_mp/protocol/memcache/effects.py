@@ -84,13 +84,14 @@ def _meta_deleted(words: Words, reply: bytes) -> bytes:
 def effect_of_meta_get(words: Words, reply: bytes, was_missing: bool | None = None) -> bytes:
     """Replicate an mg's new expiry and recache (W) flag. Followers create an item only if the leader did.
 
-    With R, the W flag does not prove a creation. Fan-out does not know `was_missing`, and goes by an empty value.
+    With R, the W flag does not prove a creation. Fan-out does not know `was_missing`, so it keeps the N unless the
+    reply shows a value. The N changes nothing at a replica that has the item.
     """
     if not reply.startswith((b"VA", b"HD")):
         return b""
     flags, said = _flags(words[2]), reply.partition(b"\r\n")[0].split(b" ")
     if was_missing is None:
-        was_missing = said[:2] == [b"VA", b"0"] or b"s0" in said
+        was_missing = said[1] == b"0" if said[0] == b"VA" else b"s" not in flags or b"s0" in said
     is_made = b"W" in said and b"X" not in said and (b"R" not in flags or was_missing)
     if b"W" not in said and b"T" not in flags:
         return b""

@@ -157,10 +157,23 @@ def test_a_cluster_answers_as_memcached_does(cluster):
 
 
 def test_fan_out_answers_as_memcached_does_and_reaches_every_rack():
+    def stored(key):
+        replies = set()
+        for node in pinned.owners(key):
+            with store_of(node) as store:
+                replies.add(store.call(b"mg %b f" % key))
+        return replies
+
     layout = {"dc1": {"r1": "oo", "r2": "o"}, "dc2": {"r1": "o"}}
     with running_cluster(layout, data_store="memcache", replication="fanout", peer_silence_ms=3000) as pinned:
         assert memcached_commands.run(pinned, 1500, 2) == []
         assert memcached_commands.run_binary(pinned, 500, 2) == []
+        with Text(pinned.nodes[0].host) as client:
+            assert client.call(b"mg lease N500 R30") == b"HD W\r\n"
+            client.set(b"empty", b"", 9, 500)
+            wait_for(lambda: stored(b"empty") == {b"HD f9\r\n"}, 30)
+            assert client.call(b"mg empty N50 R900 s") == b"HD s0 W\r\n"
+        wait_for(lambda: (stored(b"lease"), stored(b"empty")) == ({b"HD f0 Z\r\n"}, {b"HD f9 Z\r\n"}), 30)
 
 
 def test_an_empty_memcached_is_filled_and_an_eviction_deletes_nothing(cluster):

@@ -94,6 +94,8 @@ def test_ids_carry_their_mark_and_others_match_nothing():
         (b"mg k v N0 c", b"VA 1 c3\r\nx", b""),
         (b"mg k v N0", b"VA 0 W\r\n", b"mg k N0\r\n"),
         (b"mg k v N0 R9", b"VA 1 W\r\nx", b"mg k R9\r\n"),
+        (b"mg k s N0 R9", b"HD s1 W", b"mg k R9\r\n"),
+        (b"mg k N0 R9", b"HD W", b"mg k N0 R9\r\n"),
         (b"gats 0 a b", b"END", b"gat 0 a b\r\n"),
     ],
 )
