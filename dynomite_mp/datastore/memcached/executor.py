@@ -43,7 +43,7 @@ from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
-from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek, put
+from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek_line, put
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -72,6 +72,7 @@ class Step:
         self.command, self.words = command, words
         self.kind = kind
         """The kind of its write, if that was decided by a coordinator or a merge."""
+        self.hides_creation = _hides_creation(words)
 
 
 class MemcacheExecutor:
@@ -141,7 +142,7 @@ class MemcacheExecutor:
         for work in works:
             writes: list[Write] = []
             for step in work.plan:
-                is_new = _hides_creation(step.words) and next(replies).startswith(b"NF")
+                is_new = step.hides_creation and next(replies).startswith(b"NF")
                 reply = next(replies)
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
@@ -175,13 +176,17 @@ class MemcacheExecutor:
                 replies += yield from self._transactions.write(commands, record, is_last=False)
                 commands, used, record = [], set(), None
             used.update(keys_in(words))
-            text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
-            if _hides_creation(words):
-                commands.append(line_of(b"md", words[1], NO_SUCH_ID))
-            commands.append(self._ids.asked(text) if words[0] in HAVE_IDS else text)
-            if words[0] in PROBED:
-                commands.append(text_of(peek(words[1])))
+            self._add_commands(step, commands, now_ms)
         return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
+
+    def _add_commands(self, step: Step, commands: list[bytes], now_ms: int) -> None:
+        name, key = step.words[0], step.words[1]
+        text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
+        if step.hides_creation:
+            commands.append(line_of(b"md", key, NO_SUCH_ID))
+        commands.append(self._ids.asked(text) if name in HAVE_IDS else text)
+        if name in PROBED:
+            commands.append(peek_line(key))
 
     def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
         """Log the items that adds have found. An item that this transaction writes reaches the followers anyway.
@@ -191,7 +196,7 @@ class MemcacheExecutor:
         works = {key: work for work, key in refused if key not in executed.keys}
         keys, replies, size_bytes = iter(works), list[bytes](), 0
         while size_bytes < OFFERED_BYTES and (some := list(islice(keys, OFFERED_AT_ONCE))):
-            found = yield from self._transactions.read([text_of(peek(key)) for key in some])
+            found = yield from self._transactions.read([peek_line(key) for key in some])
             replies += found
             size_bytes += sum(map(len, found))
         taken = []
@@ -206,7 +211,7 @@ class MemcacheExecutor:
     def _after_failure(self, step: Step, now_ms: int) -> Job[list[Write]]:
         """Read what is left of the items, because memcached deletes some that it fails to replace."""
         keys = keys_in(step.words)
-        replies = yield from self._transactions.read([text_of(peek(key)) for key in keys])
+        replies = yield from self._transactions.read([peek_line(key) for key in keys])
         kind = OVERWRITE if step.words[0] in OVERWRITES else MODIFY
         return [
             (kind, 0, (key,), effect_of_probe([b"", key], b"", reply, now_ms) or deletion(key), b"", 0)
@@ -228,7 +233,7 @@ def _is_add(words: Words) -> bool:
 
 
 def _has_flag(words: Words, letter: bytes) -> bool:
-    return any(flag.startswith(letter) for flag in flags_in(words))
+    return letter in [flag[:1] for flag in flags_in(words)]
 
 
 def _hides_creation(words: Words) -> bool:

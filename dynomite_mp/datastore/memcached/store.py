@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.entries import CREATE, OVERWRITE, Entry, Write
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
-from dynomite_mp.protocol.memcache.items import NOT_IN_A_LINE, item_in, line_of, peek, put
+from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, peek_line, put
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 MEASURED_MOST: Final = 64
@@ -83,7 +83,7 @@ class MemcacheStore:
 
     def touch(self, keys: Iterable[bytes]) -> Job[None]:
         # mg would take the recache flag of a stale item, which a client is to get.
-        lines = [line_of(b"mg", key) if NOT_IN_A_LINE.search(key) else b"get %b\r\n" % key for key in keys]
+        lines = [line_of(b"mg", key) if needs_base64(key) else b"get %b\r\n" % key for key in keys]
         yield from self._transactions.read(lines)
 
     def open(self) -> Job[bytes | None]:
@@ -138,7 +138,7 @@ class MemcacheStore:
         writes: list[tuple[int, Write]] = []
         for entry in entries:
             writes += [(entry.seq, (OVERWRITE, 0, (key,), deletion(key), b"", 0)) for key in entry.absent]
-            for write in (write for operation in entry.operations for write in operation[4]):
+            for write in [write for operation in entry.operations for write in operation[4]]:
                 if not write[2]:
                     yield from self._apply_part(writes, unstored, applied, is_last=False)
                     yield from self._keyspace.flush()
@@ -156,7 +156,8 @@ class MemcacheStore:
         commands = [text_of(relative_request(write[3], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
         failed = []
-        for (seq, write), reply in zip(writes, replies, strict=True):
+        for at, (seq, write) in enumerate(writes):
+            reply = replies[at]
             if reply.startswith(FAILED):
                 failed.append(text_of(deletion(write[2][0])))
             elif write[4] == HIT and reply.startswith(MISSES):
@@ -200,7 +201,7 @@ class MemcacheStore:
         keys = list(keys)
         if KEY in keys:
             yield from self._transactions.delayed.keep()
-        replies = yield from self._transactions.read([text_of(peek(key)) for key in keys])
+        replies = yield from self._transactions.read([peek_line(key) for key in keys])
         items = (item_in(reply, now_ms // 1000) for reply in replies)
         return [(OVERWRITE, 0, (key,), put(key, item), b"", 0) for key, item in zip(keys, items, strict=True)]
 

@@ -1,1 +1,19 @@
-# transactions.py is compiled without C types.
+# The types with which transactions.py is compiled.
+cimport cython
+from libc.stdint cimport uint64_t
+
+cdef object Exchange
+
+
+@cython.final
+cdef class Transactions:
+    cdef public object flushes, delayed, ahead_s
+    cdef bytes _counter_key, _record_key, _record_key_in_line
+    cdef list _add
+    cdef uint64_t _count
+    cdef object _record
+
+    cdef bytes _put_record(self, record)
+
+
+cdef _count_in(bytes reply)

@@ -125,4 +125,4 @@ def _put(key: bytes, value: bytes) -> bytes:
 
 
 def _count_in(reply: bytes) -> int | None:
-    return int(reply.split(b"\r\n")[1]) if reply.startswith(b"VA ") else None
+    return int(reply.partition(b"\n")[2]) if reply.startswith(b"VA ") else None

@@ -46,14 +46,16 @@ META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|
 
 
 def keys_in(words: Words) -> Words:
-    if words[0] in (b"mc:get", b"mc:gets"):
+    name = words[0]
+    if name in (b"mc:get", b"mc:gets"):
         return words[1:]
-    return words[1:-1] if words[0] in (b"mc:gat", b"mc:gats") else words[1:2]
+    return words[1:-1] if name in (b"mc:gat", b"mc:gats") else words[1:2]
 
 
 def flags_in(words: Words) -> Words:
     """Return the flags of a meta command, and none for any other command."""
-    return words[2][:-2].split(b" ")[2:] if len(words) > 2 and words[2].startswith(b"m") else []
+    line = words[2] if len(words) > 2 else b""
+    return line[:-2].split(b" ")[2:] if line.startswith(b"m") else []
 
 
 def stored_item(words: Words) -> Item | None:

@@ -21,6 +21,7 @@ VALUE_MOST: Final = 2**31 - 3
 META_WORDS_MOST: Final = 19
 LINE_MOST: Final = 2000  # memcached closes the connection if a longer line, except a get, arrives in two pieces
 NUMBER: Final = re.compile(rb"\s*([+-]?)0*(\d{1,20})(\s.*)?", re.DOTALL)
+SAFE_DIGITS: Final = 9  # such a number fits 31 bits
 NOT_BASE64: Final = re.compile(rb"[^A-Za-z0-9+/=]")
 SAY: Final = b"mc:say"
 ERROR, BAD_LINE = b"ERROR", b"CLIENT_ERROR bad command line format"
@@ -49,6 +50,8 @@ def read(line: bytes) -> Reading:
 
 
 def _unsigned(word: bytes) -> int | None:
+    if len(word) <= SAFE_DIGITS and word.isdigit():
+        return int(word)
     found = NUMBER.fullmatch(word)
     if found is None or int(found[2]) >= 2**64:
         return None
@@ -58,6 +61,8 @@ def _unsigned(word: bytes) -> int | None:
 
 def _signed(word: bytes) -> int | None:
     """Parse a signed number, truncated to 32 bits as in memcached."""
+    if len(word) <= SAFE_DIGITS and word.isdigit():
+        return int(word)
     found = NUMBER.fullmatch(word)
     if found is None or not -(2**63) <= (number := int(found[1] + found[2])) < 2**63:
         return None
@@ -163,11 +168,11 @@ def _meta(words: Words) -> Reading:
 
 
 def _flagged(head: Words, flags: Words, data_bytes: int) -> Reading:
-    name, letters = head[0], bytes(flag[0] for flag in flags)
+    name, letters = head[0], bytes([flag[0] for flag in flags])
     key = _decoded(head[1]) if b"b" in letters else head[1]
     # memcached may echo a base64 key in decoded form. A key with a line end would then look like two replies.
     left_out = b"qk" if b"\n" in key and b"k" in letters else b"q"
-    line = b" ".join([*head, *(_as_number(flag) for flag in flags if flag[0] not in left_out)]) + b"\r\n"
+    line = b" ".join([*head, *[_as_number(flag) for flag in flags if flag[0] not in left_out]]) + b"\r\n"
     if len(line) > LINE_MOST:
         return _said(b"CLIENT_ERROR opaque token too long", Manner.META, data_bytes)
     if max(map(letters.count, left_out)) > 1 or not key:
@@ -184,7 +189,7 @@ def _flagged(head: Words, flags: Words, data_bytes: int) -> Reading:
 
 def _as_number(flag: bytes) -> bytes:
     """Normalise the number in a flag that nodes interpret (C, F, T, N)."""
-    number_of = {b"C": _unsigned, b"F": _unsigned, b"T": _signed, b"N": _signed}.get(flag[:1])
+    number_of = NUMBER_FLAGS.get(flag[:1])
     number = number_of(flag[1:]) if number_of else None
     return flag if number is None else b"%b%d" % (flag[:1], number)
 
@@ -200,6 +205,7 @@ def _decoded(word: bytes) -> bytes:
     return whole[: len(whole) - padding] if padding < 3 else b""
 
 
+NUMBER_FLAGS: Final = {b"C": _unsigned, b"F": _unsigned, b"T": _signed, b"N": _signed}
 READERS: Final[dict[bytes, tuple[int, int, Callable[[Words], Reading]]]] = {
     # minimum and maximum number of words (0: no limit), and the parser
     **dict.fromkeys((b"get", b"gets", b"gat", b"gats"), (2, 0, _retrieval)),

@@ -1,13 +1,11 @@
 """Builds the requests with which nodes read, write and remove a whole memcached item. A key may contain any bytes."""
 
 import base64
-import re
 from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.redis.requests import request
 
-NOT_IN_A_LINE: Final = re.compile(rb"[ \n\0]")
 EXPIRY_MOST: Final = 2**31 - 1  # memcached takes a later time for one in the past
 
 
@@ -21,16 +19,25 @@ class Item(NamedTuple):
 compile_constructors(Item)
 
 
+def needs_base64(key: bytes) -> bool:
+    return ord(" ") in key or ord("\n") in key or 0 in key
+
+
 def line_of(name: bytes, key: bytes, *words: bytes, is_binary: bool = False) -> bytes:
     """Build a meta command line. The key is base64 only if necessary, because a text key may be too long for that."""
-    if is_binary or NOT_IN_A_LINE.search(key):
+    if is_binary or needs_base64(key):
         return b" ".join((name, base64.b64encode(key), *words, b"b")) + b"\r\n"
-    return b" ".join((name, key, *words)) + b"\r\n"
+    return b" ".join([name, key, *words]) + b"\r\n"
 
 
 def peek(key: bytes, *, with_value: bool = True) -> bytes:
     """Build a request that reads an item without counting as a use of it."""
-    return request(b"mc:peek", key, line_of(b"mg", key, b"v f t u" if with_value else b"u"))
+    return request(b"mc:peek", key, peek_line(key) if with_value else line_of(b"mg", key, b"u"))
+
+
+def peek_line(key: bytes) -> bytes:
+    """Build the text that memcached gets for a `peek`."""
+    return line_of(b"mg", key, b"v f t u")
 
 
 def item_in(reply: bytes, now_s: int) -> Item | None:

@@ -91,7 +91,7 @@ def test_transactions_and_blocking_pops(interpreted, tmp_path):
 
 
 def test_memcached(interpreted, tmp_path):
-    requests = [b"set key 0 600 1\r\n1", b"incr key 1", b"add key 0 600 1\r\n1", b"delete key"]
+    requests = [b"set key 0 600 1\r\n1", b"incr key 1", b"add key 0 600 1\r\n1", b"delete key", b"ma count N0"]
     with cluster_with_hook(tmp_path, data_store="memcache") as cluster:
         cluster.wait_leading()
         with Text(cluster.nodes[1].host) as client:

@@ -1,0 +1,1 @@
+# cas_ids.py is compiled without C types.
