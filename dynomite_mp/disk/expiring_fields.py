@@ -72,7 +72,7 @@ class ExpiringFields:
                 case b"hpexpireat":
                     fields = words[_lowered(words).index(b"fields", 2) + 2 :]
                     self.track((database, words[0]), ((field, int(words[1])) for field in fields))
-                case b"hsetex" if b"fields" in _lowered(words[1:]):  # Valkey 9.1 omits a key that is named like NX
+                case b"hsetex":
                     end = _lowered(words).index(b"fields", 1)
                     at_ms = _option(words[1:end], b"pxat", 0)
                     self.track((database, words[0]), ((field, at_ms) for field in words[end + 2 :: 2]))

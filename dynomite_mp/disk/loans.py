@@ -28,9 +28,10 @@ from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
+from dynomite_mp.disk.replayable import OMITTED_KEYS, loadable, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
-from dynomite_mp.disk.workbench import CLOCK, SELECT, Name, Workbench
+from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
@@ -67,6 +68,7 @@ class Loan:
     is_expiring: bool = False
     kind: int = layout.STRING  # also for a missing key
     is_needed: bool = False  # since the last checkpoint, by a command that has no fast path
+    journaled_bytes: int = 0  # since its last write-back; an estimate of its growth
 
 
 class Versions:
@@ -117,7 +119,7 @@ class Replay:
                 self.loans[row] = Loan(*name)
                 if (data := self._records.get([row], as_stored=True)[0]) is not None:
                     self._steps += [SELECT[name[0]], Record.of(as_whole(self._records, row, data))]
-        self._steps += [SELECT[database], commands]
+        self._steps += [SELECT[database], loadable(commands)]
 
     def requests(self, versions: Versions) -> list[bytes]:
         return [step if isinstance(step, bytes) else request(*versions.placing(step)) for step in self._steps]
@@ -191,7 +193,7 @@ class Loans:
         self._expire_fields((name for job in going for name in job.names), at_ms)
         said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():
-            self._note(database, going, commands)
+            self._note(database, going, commands, at_ms)
         self._jobs, self._undeclared = [], {}
         replies, at = [], 0
         for job, refusal in zip(jobs, refused, strict=True):
@@ -291,12 +293,13 @@ class Loans:
         loan.is_counted, loan.is_expiring = record is not None, bool(record and record.expires_ms)
         loan.kind = layout.STRING if record is None else record.kind
 
-    def _note(self, database: int, jobs: Sequence[Job], commands: bytes) -> None:
+    def _note(self, database: int, jobs: Sequence[Job], commands: bytes, at_ms: int | None) -> None:
         """Journal the logged commands, and mark their keys as changed.
 
         A read also writes if it finds an expired key. Watchers are told only about keys that the log names.
         """
-        records = self._records
+        records, kept = self._records, replayable(commands)
+        is_incomplete = len(kept) < len(commands)
         has_removed = b"DEL\r\n" in commands or b"UNLINK\r\n" in commands
         names = dict.fromkeys(name for job in jobs if job.is_write or has_removed for name in job.names)
         if has_removed or self._undeclared or records.written is not None:
@@ -304,18 +307,31 @@ class Loans:
             names = {
                 name: None
                 for name in (*names, *self._undeclared)
-                if name[1] in words or (b"\r\n" in name[1] and name[1] in commands)
+                if name[1] in words
+                or (b"\r\n" in name[1] and name[1] in commands)
+                or (is_incomplete and name[1].lower() in OMITTED_KEYS)
             }
         self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
         if self._versions.is_valkey_9:
-            self._expiring.see_log(database, commands)
-        self._journal(database, names, commands)
+            self._expiring.see_log(database, kept)
+        self._journal(database, names, kept)
+        if is_incomplete:
+            self._journal_values(names, at_ms)
+
+    def _journal_values(self, names: Collection[Name], at_ms: int | None) -> None:
+        """Write back the keys of a batch. In a replay, their records replace the results of the batch's commands."""
+        for name in names:
+            self._expiring.forget(name)  # the write-back reads the deadlines again
+        self._bench.must([request(CLOCK, at_ms or 0)])
+        self._settle([self._records.row(*name) for name in names])
+        self._bench.must([RUN_CLOCK])
 
     def _journal(self, database: int, names: Collection[Name], commands: bytes) -> None:
         records = self._records
         self.limit.written(names)
         for name in names:
             self._changed[row := records.row(*name)] = None
+            self._lent[row].journaled_bytes += len(commands) // len(names)
             if not self._lent[row].is_counted:
                 self._unrecorded.add(row)
             if records.written is not None:
@@ -324,9 +340,14 @@ class Loans:
 
     # ---- back to the records
 
-    def doubt(self, row: bytes) -> None:
-        """Mark a checked-out key as changed, because its record says that it has expired."""
-        self._changed[row] = None
+    def doubt(self, rows: Collection[bytes]) -> None:
+        """Mark checked-out keys as changed, because the expiry index says that they have expired.
+
+        An unchanged hash with expiring fields is returned instead, because the helper Valkey would keep it after its
+        last field. A changed one gets a new place in the index at the next checkpoint.
+        """
+        self.take_back([row for row in rows if self._lent[row].kind == layout.TIMED_HASH and row not in self._changed])
+        self._changed |= {row: None for row in rows if row in self._lent}
 
     def settle(self) -> None:
         """Write every changed key back from the helper Valkey to its record."""
@@ -359,11 +380,13 @@ class Loans:
         told, records.written = records.written, None  # a write-back is no change for watchers
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
-            self.large_values.note(old_bytes := sum(map(layout.value_bytes, records.get(part, as_stored=True))))
+            old_bytes = sum(map(layout.value_bytes, records.get(part, as_stored=True)))
+            self.large_values.note(told_bytes := old_bytes + sum(self._lent[row].journaled_bytes for row in part))
             said = self._bench.must([one for row in part for one in self._reading(row)])
-            self.large_values.note(sum(map(len, said)) - old_bytes)
+            self.large_values.note(sum(map(len, said)) - told_bytes)
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
+                loan.journaled_bytes = 0
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
                 write_back(records, row, record.packed() if record else b"")
                 self._count(loan, record)

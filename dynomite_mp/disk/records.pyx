@@ -19,9 +19,11 @@ from dynomite_mp.disk.record_table cimport (
     IS_CHANGED, IS_LEAVING, IS_PINNED, IS_USED, ROW_BYTES, Entry, RecordTable, Row, hash_row, read_row, write_row,
 )
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_len, buf_ptr
+from dynomite_mp.protocol.redis.snapshot cimport Text, take_number, take_text
 
 from dynomite_mp.disk.layout import NOTE_RECORD, PARTS
 from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.redis import field_expiry, plain_values, snapshot
 
 cdef enum:
     CHANGE_COST = 200           # bytes for an entry and its slot in a checkpoint
@@ -57,6 +59,44 @@ cdef char* record_copy(bytes record) except NULL:
         raise MemoryError
     memcpy(copy, <char*>record, size)
     return copy
+
+
+cdef int64_t last_field_ms(Piece dump) except? -1:
+    """Return when the last field of a hash expires, or 0 if one never does. field_expiry.py describes the formats."""
+    cdef const uint8_t* p = <const uint8_t*>dump.p
+    cdef bint is_of_valkey = p[0] == field_expiry.VALKEY_TABLE
+    cdef size_t at = 1 if is_of_valkey else 9
+    cdef uint64_t count = 0, after_ms = 0
+    cdef int64_t expires_ms = 0, last_ms = 0
+    cdef Text text
+    if p[0] == field_expiry.REDIS_LISTPACK:
+        words = plain_values.listpack_elements(snapshot.string_at(dump.p[:dump.n], at)[0])
+        deadlines = list(map(int, words[2::3]))
+        return max(deadlines) if deadlines and all(deadlines) else 0
+    if not (is_of_valkey or p[0] == field_expiry.REDIS_TABLE) or take_number(p, dump.n, &at, &count) != 1:
+        return 0
+    for _ in range(count):
+        if not is_of_valkey and (take_number(p, dump.n, &at, &after_ms) != 1 or not after_ms):
+            return 0
+        if take_text(p, dump.n, &at, &text) != 1 or take_text(p, dump.n, &at, &text) != 1 or at + 8 > dump.n:
+            return 0
+        if is_of_valkey:
+            memcpy(&expires_ms, p + at, 8)
+            at += 8
+        else:
+            memcpy(&expires_ms, p + 1, 8)
+            expires_ms += after_ms - 1
+        if expires_ms <= 0:
+            return 0
+        last_ms = max(last_ms, expires_ms)
+    return last_ms
+
+
+cdef int64_t removal_ms(const Entry* entry) except? -1:
+    """Return a record's time in the expiry index: when its key or its last field expires. Return 0 for never."""
+    cdef int64_t key_ms = expiry_in(entry.record)
+    cdef int64_t field_ms = last_field_ms(value_in(entry)) if entry.record[0] == KIND_TIMED_HASH else 0
+    return min(key_ms, field_ms) if key_ms and field_ms else key_ms or field_ms
 
 
 @cython.final
@@ -113,7 +153,7 @@ cdef class Records:
             entry = self.table.add(&row)
             if record is not None:
                 self.table.fill(entry, record_copy(record), len(record))
-                entry.listed_ms = expiry_in(entry.record)
+                entry.listed_ms = removal_ms(entry)
                 found, found_bytes = found + 1, found_bytes + entry.size
         if found:
             self.mean_bytes = found_bytes // found
@@ -260,6 +300,20 @@ cdef class Records:
             found.append(None if entry.record == NULL else entry.record[:entry.size])
         return found
 
+    def remove_expired(self, rows):
+        """Remove those of these records whose key or last field has expired."""
+        cdef Row row
+        cdef Entry* entry
+        for text in rows:
+            row = row_named(text)
+            self.want(&row)
+        self.fetch()
+        for text in rows:
+            row = row_named(text)
+            entry = self.stored(&row)
+            if entry.record != NULL and 0 < removal_ms(entry) < self.now_ms:
+                self.remove(entry)
+
     def set(self, bytes text, bytes record):
         """Replace the record of the row `text`. An empty record deletes it. The parts of a hash are left alone."""
         cdef Row row = row_named(text)
@@ -342,7 +396,7 @@ cdef class Records:
             write_row(&entry.row, row)
             taken.add(row, ROW_BYTES, entry.record, entry.size)
             self.removed += entry.record == NULL
-            expires_ms = 0 if entry.record == NULL else expiry_in(entry.record)
+            expires_ms = 0 if entry.record == NULL else removal_ms(entry)
             if entry.listed_ms and entry.listed_ms != expires_ms:
                 taken.add_listed(row, entry.listed_ms, False)
             if expires_ms:                          # even if unchanged: a checkpoint may have ended half-way

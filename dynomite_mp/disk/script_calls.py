@@ -20,7 +20,7 @@ from dynomite_mp.disk.workbench import Name
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import Reply, encode_reply
-from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.requests import integer_of, request
 
 REFUSED: Final = frozenset({"flushdb", "flushall", "swapdb", "migrate"})
 NEED_HELPER: Final = frozenset({"hgetall"})  # the form of its reply depends on redis.setresp
@@ -50,6 +50,8 @@ class ScriptCalls:
     def __call__(self, database: int, keys: list[bytes], words: list[bytes]) -> bytes | None:
         if words[0] == WRITE:  # the server has allowed the write that it was asked about
             return self._on_records(database, words[1:])
+        if words[0].lower() == b"msetex" and len(words) > 2:  # the module API finds none of its keys
+            keys = words[2::2][: integer_of(words[1]) or 0]
         names = [(database, key) for key in keys]
         row = command_of(words)
         if row is None or not row.takes(words):

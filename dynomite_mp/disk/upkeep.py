@@ -263,16 +263,15 @@ class Upkeep:
         return has_room and self._records.refusal is None and self._sweep_ms < self._records.now_ms
 
     def _sweep(self, until_s: float) -> None:
-        """Remove the keys that are due in the expiry index. Reading an expired key removes it."""
+        """Remove the keys that are due in the expiry index."""
         records = self._records
         while self._has_expired() and time.monotonic() < until_s:
             count = max(1, min(SWEPT_AT_ONCE, (4 << 20) // (records.mean_bytes + 1)))
             listed = [row for row, _ in self._data.engine.after(self._sweep_at, count)]
             due = [row for row in listed if layout.expiry_of(row) < records.now_ms]
             rows = [row[-layout.ROW_BYTES :] for row in due]
-            records.get([row for row in rows if row not in records.lent])
-            for row in records.lent.keys() & rows:
-                self._data.loans.doubt(row)
+            self._data.loans.doubt(records.lent.keys() & rows)
+            records.remove_expired([row for row in rows if row not in records.lent])
             self._swept += due
             if due:
                 self._sweep_at = due[-1] + b"\0"

@@ -41,9 +41,9 @@ BULK_MOST: Final = 512 << 20  # proto-max-bulk-len, which is also the limit of A
 MODULE: Final = Path(__file__).with_name("workbench_module" + sysconfig.get_config_var("EXT_SUFFIX"))
 REPORTED: Final = (
     "keys", "scan", "randomkey", "dbsize", "move", "copy", "sort", "sort_ro",
-    "flushdb", "flushall", "swapdb", "migrate",
+    "flushdb", "flushall", "swapdb", "migrate", "msetex",
 )  # fmt: skip
-"""Commands that reach more keys than they name. The module reports each one that a script calls."""
+"""Commands that reach more keys than the server names to a module. The module reports each one that a script calls."""
 # With `appendfsync always` the server exits when it cannot write its log. With any other policy it still replies.
 SETTINGS: Final = {
     "port": "0", "unixsocketperm": "700", "save": "", "appendonly": "yes", "appendfsync": "always", "hz": "1",

@@ -11,7 +11,7 @@ from dynomite_mp.protocol.redis.snapshot import crc64
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.disk_store import DiskStore
-from tests.kit.nodes import Resp
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.scenarios.disk_commands import differing
 from tests.kit.scenarios.field_expiries import EXPIRIES, REDIS_LONG, REDIS_SHORT, VALKEY_LONG
 
@@ -174,6 +174,55 @@ def test_expired_fields_are_removed_and_so_is_a_hash_without_fields(store, place
     before = transaction(*reads)
     store.crash()
     assert before == transaction(*reads) == [-1, 1, b"1", 1, [b"h"], b"1", 7]
+
+
+def test_an_unused_hash_is_removed_after_its_last_field(store):
+    if store.call("COMMAND", "INFO", "hpexpire") == [None]:
+        pytest.skip("needs Valkey 9 or Redis 7.4")
+    for place in ("stored", "loaded"):
+        unload(store)
+        for value in ("7", "v" * 100):
+            for name, last in (("gone", "HPEXPIRE {} 300"), ("later", "HPEXPIRE {} 900000"), ("kept", "HPERSIST {}")):
+                key = f"{name}:{place}:{value}"
+                calls = f"HSET {key} f {value} g 1", f"HPEXPIRE {key} 200 FIELDS 1 f", f"{last.format(key)} FIELDS 1 g"
+                store.call("EVAL", RUN_ALL, 0, *calls)
+    store.checkpoint()
+    wait_for(lambda: store.call("DBSIZE") == 8, 30)
+    assert [store.call("HGET", key, "g") for key in store.crash().call("KEYS", "*")] == [b"1"] * 8
+
+
+@pytest.mark.parametrize("is_script", [False, True], ids=["transaction", "script"])
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "HSETEX nx FNX FIELDS 1 f 1",
+        "HSETEX XX EX 900 FIELDS 1 f 1 ; COPY XX copy ; HINCRBY copy f 1 ; RPUSH list a",
+        "HSETEX fxx FNX KEEPTTL FIELDS 1 f 1",
+        "HSETEX h EX 900 EX 800 FIELDS 1 f 1",
+        "HSETEX h EX 900 FIELDS 1 f 1 ; RENAME h fields ; HINCRBY fields f 1",
+        "MSETEX 1 k v EX 900 EX 800",
+        "SET k get ; SET k new IFEQ get GET",
+    ],
+)
+def test_a_write_that_the_workbench_logs_wrongly_survives_a_crash(store, lines, is_script):
+    if b"valkey_version" not in store.call("INFO", "server") or store.call("COMMAND", "INFO", "msetex") == [None]:
+        pytest.skip("needs Valkey 9.1")
+
+    def contents():
+        found = {key: (store.call("DUMP", key), store.call("PEXPIRETIME", key)) for key in keys}
+        return found, store.call("DBSIZE")
+
+    keys = ("nx", "XX", "fxx", "copy", "list", "h", "fields", "k", "KEEPTTL")
+    store.checkpoint()
+    if is_script:
+        store.call("EVAL", RUN_ALL, 0, *lines.split(" ; "))
+    else:
+        with store.connect() as client:
+            many(client, [tuple(line.encode().split()) for line in ("MULTI", *lines.split(" ; "), "EXEC")])
+    store.call("RPUSH", "list", "b")
+    before = contents()
+    store.crash()
+    assert contents() == before and before[1] > 1
 
 
 def test_a_value_of_a_module_is_refused_and_logged(store):
