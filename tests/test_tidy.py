@@ -25,6 +25,7 @@ FLAT_DISPATCH_LIMIT = 100
 
 # Files that are longer than the guide because they hold one idea, each with the reason why it stays in one file.
 LONG_FILES: dict[str, str] = {
+    "dynomite_mp/replication/copy.py": "the two ends of one protocol, which share their invariants",
     # "path": "reason",
     "tests/test_architecture.py": "each import rule stands beside the test that shows it can fail",
     "tests/sim/log/store_commands.py": "one table of commands, with a short function for each",

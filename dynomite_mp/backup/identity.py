@@ -53,8 +53,8 @@ class Identity:
 
     def differs_from(self, other: "Identity") -> bool:
         pairs = (self.names, other.names), (self.addresses, other.addresses)
-        lacks_name = (self.needs_name and not other.names) or (other.needs_name and not self.names)
-        return lacks_name or any(own and theirs and own.isdisjoint(theirs) for own, theirs in pairs)
+        has_no_name = (self.needs_name and not other.names) or (other.needs_name and not self.names)
+        return has_no_name or any(own and theirs and own.isdisjoint(theirs) for own, theirs in pairs)
 
     def __str__(self) -> str:
         name = f"the cluster {min(self.names)!r}" if self.names else "the cluster"

@@ -107,7 +107,7 @@ class Importer:
                 return self._loader.count(identity, self._scanned(), self._libraries())
             # Clients may have moved to the cluster during an interruption, so their keys are reported, not deleted.
             compares = self._loader.needs_comparison() or (
-                self._loader.is_resumed and (self._options.replaces or self._lacks_keys())
+                self._loader.is_resumed and (self._options.replaces or self._misses_keys())
             )
             return self._loader.outcome(self._verify() if compares or self._was_flushed() else None)
         finally:
@@ -303,7 +303,7 @@ class Importer:
         owned = list(filter(source.owns, keys))
         return source.ask(lambda server: server.absent(database, owned)) if owned else []
 
-    def _lacks_keys(self) -> bool:
+    def _misses_keys(self) -> bool:
         """Look for a sample of the source's keys. The cluster may have been flushed during an interruption."""
         comparison = self._comparison()
         for source in self._sources:

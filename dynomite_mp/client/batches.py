@@ -223,17 +223,17 @@ class Batches:
             self._counts["Retried"] += 1
         for lane in part.lanes if problem is not None else ():  # what is still to come is better off elsewhere, too
             lane.tried.add(pool)
-        is_news = part.was_active and not part.is_sent
-        return [(lane, why) for lane, why in failed.items() if self._counts_against(lane, pool, is_news)]
+        is_update = part.was_active and not part.is_sent
+        return [(lane, why) for lane, why in failed.items() if self._counts_against(lane, pool, is_update)]
 
     def _is_hosts_fault(self, part: Part, problem: Exception) -> bool:
         is_waiting = any(request.shape.may_block for request in part.requests)
         return self._cluster.is_hosts_fault(problem) and not (is_waiting and isinstance(problem, redis.TimeoutError))
 
-    def _counts_against(self, lane: Lane, pool: HostPool, is_news: bool) -> bool:
+    def _counts_against(self, lane: Lane, pool: HostPool, is_update: bool) -> bool:
         """To learn that a host is away costs no retry: else a datacenter of many could not be left."""
         lane.tried.add(pool)
-        if is_news and not pool.is_active:
+        if is_update and not pool.is_active:
             return False
         lane.failures += 1
         return True

@@ -276,7 +276,7 @@ class DynoPipeline(Pipeline):
         super().__init__(client.connection_pool, client.response_callbacks, transaction, None)
         self._client = client
         self._gateway = client.connection_pool.gateway
-        self._is_unit = transaction
+        self._is_transaction = transaction
         self._is_pinned = is_pinned
 
     def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
@@ -292,8 +292,8 @@ class DynoPipeline(Pipeline):
             if self.scripts:
                 self.load_scripts()
                 self.scripts = set()
-            if self._is_unit or self.explicit_transaction or self.watching:
-                results: list[Any] = finish(self._gateway.around("MULTI", commands, True, self._as_unit))
+            if self._is_transaction or self.explicit_transaction or self.watching:
+                results: list[Any] = finish(self._gateway.around("MULTI", commands, True, self._as_transaction))
             else:
                 results = finish(self._gateway.batch(commands, self._client.parse_response, self._is_pinned))
         finally:
@@ -318,7 +318,7 @@ class DynoPipeline(Pipeline):
             self._gateway.cluster.note_refusal(lease.pool, problem)
             raise
 
-    async def _as_unit(self, call: Call) -> list[Any]:
+    async def _as_transaction(self, call: Call) -> list[Any]:
         lease = await self._lease(call)
         self.command_stack, self.explicit_transaction = call.commands, True
         try:

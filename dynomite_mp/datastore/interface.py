@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dynomite_mp.datastore.work import Applied, Executed, Work
 from dynomite_mp.errors import StoreError
-from dynomite_mp.protocol.log.entries import RESERVED, Entry, Write
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Entry, Write
 from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Strings, Writes
 
@@ -277,7 +277,7 @@ class Commands(Protocol):
 
 def owned_writes(datastore: Datastore, write: Write, owns: Callable[[bytes], bool]) -> list[Write]:
     """The part of a write that is for a shard with other token ranges than its own."""
-    keys = write[2]
+    keys = write[KEYS]
     if all(map(owns, keys)):
         return [write]
-    return [part for part in datastore.by_key(write) if owns(part[2][0])] if len(keys) > 1 else []
+    return [part for part in datastore.by_key(write) if owns(part[KEYS][0])] if len(keys) > 1 else []

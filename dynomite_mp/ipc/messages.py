@@ -58,14 +58,14 @@ REPLICA_REPLY: Final = 0x58
 PEER_ANSWER: Final = 0x59
 SHARD_REQUEST: Final = 0x60
 SHARD_REPLY: Final = 0x61
-LANE_WATCH: Final = 0x65
-LANE_EMPTY: Final = 0x66
+HINTS_WATCH: Final = 0x65
+HINTS_EMPTY: Final = 0x66
 KEY_WANT: Final = 0x6A
 KEY_CAME: Final = 0x6B
 PING_PROBE: Final = 0x70
-NEWS: Final = 0x71
+BROADCAST: Final = 0x71
 LOG_STATE: Final = 0x72
-NEWS_ANSWER: Final = 0x7A
+BROADCAST_ANSWER: Final = 0x7A
 
 _ROWS = (
     Message(
@@ -260,8 +260,8 @@ _ROWS = (
         "all keys of a KEY_WANT have come, except these",
     ),
     Message(
-        LANE_WATCH,
-        "lane_watch",
+        HINTS_WATCH,
+        "hints_watch",
         "io > replication",
         ("address", "number"),
         1,
@@ -269,12 +269,12 @@ _ROWS = (
         with_sender=True,
     ),
     Message(
-        LANE_EMPTY,
-        "lane_empty",
+        HINTS_EMPTY,
+        "hints_empty",
         "replication > io",
         ("address", "number"),
         1,
-        "the replica has all hints that were stored for it when LANE_WATCH came",
+        "the replica has all hints that were stored for it when HINTS_WATCH came",
     ),
     Message(
         SHARD_REQUEST,
@@ -305,8 +305,8 @@ _ROWS = (
         "is the other process handling its ring; the receiver of a question sends the same nonce and time back",
         with_sender=True,
     ),
-    Message(NEWS, "news", "io > io", ("number", "news"), 1, "a batch of broadcasts", with_sender=True),
-    Message(NEWS_ANSWER, "news_answer", "io > io", ("number", "answer"), 1, "the answers to that batch"),
+    Message(BROADCAST, "broadcast", "io > io", ("number", "broadcast"), 1, "a batch of broadcasts", with_sender=True),
+    Message(BROADCAST_ANSWER, "broadcast_answer", "io > io", ("number", "answer"), 1, "the answers to that batch"),
 )  # fmt: skip
 
 MESSAGES: Final[Mapping[int, Message]] = MappingProxyType({row.id: row for row in _ROWS})

@@ -234,8 +234,8 @@ class ReplicationProxy(WorkerProxy):
         origin = (origin_node, origin_boot, origin_worker, sequence, stamp)
         return self._send(messages.HINT, kind, node, *origin, conflict_class, token, request)
 
-    def lane_watch(self, address: str, number: int) -> bool:
-        return self._send(messages.LANE_WATCH, address, number)
+    def hints_watch(self, address: str, number: int) -> bool:
+        return self._send(messages.HINTS_WATCH, address, number)
 
     def key_came(self, copy_id: int, failed: list[bytes]) -> bool:
         return self._send(messages.KEY_CAME, copy_id, failed)
@@ -257,17 +257,17 @@ class IoProxy(WorkerProxy):
     def key_want(self, copy_id: int, keys: list[bytes], datacenter: str) -> bool:
         return self._send(messages.KEY_WANT, copy_id, keys, datacenter)
 
-    def lane_empty(self, address: str, number: int) -> bool:
-        return self._send(messages.LANE_EMPTY, address, number)
+    def hints_empty(self, address: str, number: int) -> bool:
+        return self._send(messages.HINTS_EMPTY, address, number)
 
     def peer_answer(self, call_id: int, reply: bytes) -> bool:
         return self._send(messages.PEER_ANSWER, call_id, reply)
 
-    def news(self, number: int, news: bytes) -> bool:
-        return self._send(messages.NEWS, number, news)
+    def broadcast(self, number: int, broadcast: bytes) -> bool:
+        return self._send(messages.BROADCAST, number, broadcast)
 
-    def news_answer(self, number: int, answer: bytes) -> bool:
-        return self._send(messages.NEWS_ANSWER, number, answer)
+    def broadcast_answer(self, number: int, answer: bytes) -> bool:
+        return self._send(messages.BROADCAST_ANSWER, number, answer)
 
     def shard_request(self, req_id: int, flags: int, deadline_ms: int, request: bytes) -> bool:
         return self._send(messages.SHARD_REQUEST, req_id, flags, deadline_ms, request)

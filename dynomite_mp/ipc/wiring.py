@@ -39,7 +39,7 @@ class FullPolicy(Enum):
     DROP = "dropped and counted; the sender repeats itself anyway"
     KEEP_NEWEST = "only the newest message of each type waits in the sender; retried every turn"
     QUEUE = "waits in the sender up to the row's bound, in order, retried every turn; past it send() returns False"
-    OVERFLOW = "waits in the sender up to the row's bound; past it dropped, counted, and the lane is DIRTY"
+    OVERFLOW = "waits in the sender up to the row's bound; past it dropped, counted, and the queue is DIRTY"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,8 @@ _TOPOLOGY = (messages.TOPOLOGY, messages.PING_PROBE)
 _ORDERS = (messages.TOPOLOGY_ORDER, messages.PING_PROBE)
 _ANSWERS = (messages.TOPOLOGY_ANSWER, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
-_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, messages.NEWS, messages.NEWS_ANSWER, messages.PING_PROBE)
+_BROADCASTS = (messages.BROADCAST, messages.BROADCAST_ANSWER)
+_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, *_BROADCASTS, messages.PING_PROBE)
 
 WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.SUPERVISOR, Role.GOSSIP, _CONTROL, 64 * KIB, FullPolicy.STALE, "orders"),
@@ -129,7 +130,7 @@ WIRING: Final[tuple[RingRow, ...]] = (
         Role.REPLICATION,
         (
             *(messages.REPLICATE, messages.HINT, messages.PEER_CALL),
-            *(messages.KEY_CAME, messages.LANE_WATCH, messages.LOG_STATE, messages.PING_PROBE),
+            *(messages.KEY_CAME, messages.HINTS_WATCH, messages.LOG_STATE, messages.PING_PROBE),
         ),
         "replication_ring_bytes",
         FullPolicy.OVERFLOW,
@@ -143,7 +144,7 @@ WIRING: Final[tuple[RingRow, ...]] = (
             messages.REPLICA_REPLY,
             messages.PEER_ANSWER,
             messages.KEY_WANT,
-            messages.LANE_EMPTY,
+            messages.HINTS_EMPTY,
             messages.PING_PROBE,
         ),
         MIB,

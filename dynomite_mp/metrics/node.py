@@ -18,7 +18,7 @@ from dynomite_mp.ipc.slab import HistogramValues, ProcessValues, RingValues, Sla
 
 MERGES: Final[Mapping[str, Merge]] = {row.name: row.merge for row in COUNTERS}
 MANAGED_DATASTORE: Final = "managed"
-NO_NEWS: Final = Bulletin()
+NO_BULLETIN: Final = Bulletin()
 NEGATIVE: Final = 1 << 63
 """A gauge that is read between a subtraction and its matching addition wraps to at least this value. It means 0."""
 
@@ -88,7 +88,7 @@ class NodeMetrics:
     processes: tuple[ProcessMetrics, ...] = ()
     rings: tuple[RingMetrics, ...] = ()
     commands: tuple[int, ...] = ()
-    cluster: Bulletin = NO_NEWS
+    cluster: Bulletin = NO_BULLETIN
 
     def all(self, role: Role) -> tuple[ProcessMetrics, ...]:
         return tuple(process for process in self.processes if process.role is role)

@@ -25,7 +25,7 @@ cpdef enum:                     # CommandRow.conflict
     CONFLICT_OVERWRITE = 1
     CONFLICT_COMMUTE = 2
     CONFLICT_ORDERED = 3
-    CONFLICT_LEAD = 4
+    CONFLICT_LEADER = 4
     CONFLICT_WHOLE = 5              # no row has it: a key's whole value, from an earlier release
 
 cdef enum:
@@ -35,14 +35,14 @@ cdef enum:
     CLASS_OVERWRITE = 2
     CLASS_COMMUTE = 3
     CLASS_ORDERED = 4
-    CLASS_LEAD = 5
+    CLASS_LEADER = 5
     CLASS_COUNT = 6
 
     # CommandRow.session
     SESSION_NONE = 0
     SESSION_LEASE = 1           # needs a datastore connection of its own while it runs
     SESSION_PIN = 2             # changes the state of the client's connection
-    SESSION_DISPATCHER = 3            # handled by the dispatcher (workers.io.path.conversations)
+    SESSION_DISPATCHER = 3            # handled by the dispatcher (workers.io.path.command_path)
 
     # CommandRow.split
     SPLIT_NONE = 0
@@ -137,9 +137,9 @@ cdef struct CommandRow:
     uint8_t options             # OPTIONS_*; not 0: ask request_refusal
     uint8_t is_unordered        # equal replies may list their elements in any order: members of sets
     uint8_t effect              # EFFECT_*
-    uint8_t lead_at             # first argument that may be one of lead_words
-    uint8_t lead_unless         # the absence of the word makes the class CONFLICT_LEAD
-    const char* lead_words      # with one of these the class is CONFLICT_LEAD: words of lower case, each ended by a
+    uint8_t leader_at             # first argument that may be one of leader_words
+    uint8_t leader_unless         # the absence of the word makes the class CONFLICT_LEADER
+    const char* leader_words      # with one of these the class is CONFLICT_LEADER: words of lower case, each ended by a
     #                             NUL, one more at the end; NULL: the class does not depend on options
     uint8_t is_planned          # commands.PLANNED
     uint8_t has_ids             # protocol.memcache.commands.WITH_IDS

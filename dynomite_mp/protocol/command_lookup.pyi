@@ -4,7 +4,7 @@ CONFLICT_NONE: int
 CONFLICT_OVERWRITE: int
 CONFLICT_COMMUTE: int
 CONFLICT_ORDERED: int
-CONFLICT_LEAD: int
+CONFLICT_LEADER: int
 CONFLICT_WHOLE: int
 
 def lookup(name: bytes) -> int: ...

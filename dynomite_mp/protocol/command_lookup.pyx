@@ -196,7 +196,7 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     out.refuse_code = WIRE_ERRORS[row.refusal].code if row.refusal else 0
     out.routing = _ROUTING[row.routing.partition(":")[0]]
     if out.routing == ROUTING_ANSWERED:
-        out.local_code = _LOCAL.get(row.name, LOCAL_DISPATCHER) if row.session == "desk" else _LOCAL[row.name]
+        out.local_code = _LOCAL.get(row.name, LOCAL_DISPATCHER) if row.session == "handler" else _LOCAL[row.name]
     out.container = table.COMMAND_IDS[row.container] if row.container else 0
     # The words of these columns stand in commands.py in the order of the enums.
     out.access = table.ACCESSES.index(row.access)
@@ -215,9 +215,9 @@ cdef _fill(CommandRow* out, uint32_t id, row):
     if row.leader_if is not None:
         words = b"".join(word.encode() + b"\0" for word in row.leader_if.words) + b"\0"
         _NAMES.append(words)
-        out.lead_words = words
-        out.lead_at = row.leader_if.first
-        out.lead_unless = row.leader_if.is_unless
+        out.leader_words = words
+        out.leader_at = row.leader_if.first
+        out.leader_unless = row.leader_if.is_unless
 
 
 cdef _enter(uint32_t id, uint32_t container, bytes word):
@@ -294,8 +294,8 @@ def row_fields(id):
         "is_unordered": bool(row.is_unordered),
         "is_container": bool(row.is_container),
         "effect": row.effect,
-        "lead_at": row.lead_at,
-        "lead_unless": bool(row.lead_unless),
+        "leader_at": row.leader_at,
+        "leader_unless": bool(row.leader_unless),
     }
 
 

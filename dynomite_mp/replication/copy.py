@@ -32,7 +32,7 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import RESERVED, Write
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Write
 from dynomite_mp.protocol.log.framing import frame_of
 from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values
 from dynomite_mp.replication.log.bulk import VALUES
@@ -86,6 +86,11 @@ class Asked(NamedTuple):
     """Where the scan of the receiver's keys goes on."""
 
 
+class Arrival(NamedTuple):
+    asked: Asked
+    values: Values
+
+
 class Copier:
     """Belongs to the replica, so that it outlives the follower of one epoch."""
 
@@ -106,7 +111,7 @@ class Copier:
         self._failures = 0
         self._has_asked_page = False  # last, and not for dirty keys
         self._asked: Asked | None = None
-        self._arrived: deque[tuple[Asked, Values]] = deque()
+        self._arrived: deque[Arrival] = deque()
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._reloaded: dict[bytes, None] = {}  # since no key was dirty
 
@@ -124,7 +129,7 @@ class Copier:
 
     @property
     def last_to_apply(self) -> int:
-        return self._arrived[0][1].seq if self._arrived else self._copy.log.last if self._asked else UNLIMITED
+        return self._arrived[0].values.seq if self._arrived else self._copy.log.last if self._asked else UNLIMITED
 
     def start(self, goal: Goal, passes: Sequence[Pass] = ()) -> None:
         self.goal, self._failures, self._source, self._pager.trouble = goal, 0, "", ""
@@ -177,7 +182,7 @@ class Copier:
     # ---- asking
 
     def next_job(self, *, may_scan: bool) -> Job[None] | None:
-        if self._arrived and not self._is_usable(self._arrived[0][1]):
+        if self._arrived and not self._is_usable(self._arrived[0].values):
             self._place = next((asked.place for asked, _ in self._arrived if asked.place), self._place)
             self._asked = None
             self._arrived.clear()
@@ -198,7 +203,7 @@ class Copier:
                 return self._ask_about_own(self._passes[at])
             elif dirty and not self._arrived:
                 self._ask(self._to_reload(), None, None)
-        return self._put() if self._arrived and self._arrived[0][1].seq == self._copy.log.last else None
+        return self._put() if self._arrived and self._arrived[0].values.seq == self._copy.log.last else None
 
     def _to_reload(self) -> list[bytes]:
         """A write of several keys makes all of them dirty if one is. So keys that become dirty again are read together
@@ -289,7 +294,7 @@ class Copier:
                 self._passes = FULL
             self._fail("the source cannot continue its scan")
             return
-        self._arrived.append((asked, values))
+        self._arrived.append(Arrival(asked, values))
         if asked.place is None:
             self._resize(values.writes)
         else:
@@ -298,12 +303,12 @@ class Copier:
     def _put(self) -> Job[None]:
         """The page stays in `_arrived` meanwhile, so that the scan does not count as finished."""
         copy, (asked, values) = self._copy, self._arrived[0]
-        keys = [key for write in values.writes for key in write[2] if write[2][0] != FUNCTIONS]
+        keys = [key for write in values.writes for key in write[KEYS] if write[KEYS][0] != FUNCTIONS]
         self._own_source.note_reloaded(keys)
         if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
-        if self._arrived and self._arrived[0][0] is asked:
+        if self._arrived and self._arrived[0].asked is asked:
             self._arrived.popleft()
         self._env.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))
         self._env.host.on_written(keys)

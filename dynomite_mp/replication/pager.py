@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final, Generic, TypeVar
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import OVERWRITE, Write
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, OVERWRITE, Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.protocol.log.moves import Pulled
 
@@ -20,7 +20,7 @@ Answer = TypeVar("Answer", Values, Pulled)
 
 def next_page_keys(page_keys: int, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> int:
     """Return how many keys to ask for after this page. The source's clients wait while it reads one."""
-    size_bytes = sum(len(write[3]) for write in page)
+    size_bytes = sum(len(write[COMMAND]) for write in page)
     return max(1, min(2 * page_keys, keys_most, page_keys * bytes_most // max(size_bytes, 1)))
 
 
@@ -34,7 +34,7 @@ def fitting(datastore: Datastore, keys: Sequence[bytes]) -> Job[int]:
 def in_parts(writes: Sequence[Write]) -> Iterator[Sequence[Write]]:
     start = size_bytes = 0
     for at, write in enumerate(writes, 1):
-        size_bytes += len(write[3])
+        size_bytes += len(write[COMMAND])
         if size_bytes >= PUT_BYTES or at == len(writes):
             yield writes[start:at]
             start, size_bytes = at, 0
@@ -45,7 +45,7 @@ def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], 
     no transaction can hold is divided. With each part comes whether it ends a value."""
     start = size_bytes = 0
     for at, write in enumerate(writes, 1):
-        size_bytes += len(write[3])
+        size_bytes += len(write[COMMAND])
         is_whole = at == len(writes) or writes[at][0] == OVERWRITE
         if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
             yield writes[start:at], is_whole
@@ -85,7 +85,8 @@ class Pager(Generic[Answer]):
 
     def note_large(self, page: Sequence[Write]) -> None:
         if len(self._large) < SKIPPED_MOST:
-            self._large |= {one[2][0]: None for one in page if len(one[3]) > PAGE_BYTES and len(one[2]) == 1}
+            large = (write[KEYS] for write in page if len(write[COMMAND]) > PAGE_BYTES)
+            self._large |= {keys[0]: None for keys in large if len(keys) == 1}
 
     def note_refused(self, keys: Collection[bytes], refusal: str, *, were_portable: bool) -> None:
         """Of the values that it has just stored. After a refusal, it asks for the form that any datastore takes."""

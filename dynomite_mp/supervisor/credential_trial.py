@@ -24,7 +24,7 @@ from dynomite_mp.metrics.node import read_cluster
 from dynomite_mp.node.connections import Destination
 from dynomite_mp.protocol.dnode import introduction
 from dynomite_mp.protocol.dnode.frames import DnodeFrame, DnodeFramer, encode_frame
-from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_VERSION_NEWEST, DNODE_VERSION_UNITS
+from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_VERSION_NEWEST, DNODE_VERSION_TRANSACTIONS
 from dynomite_mp.protocol.dnode.introduction import Claim, ClusterIdentity, Greeting, Refusal
 from dynomite_mp.workers.links import tls_failures
 from dynomite_mp.workers.links.peer_gate import NEEDS_CIPHER
@@ -124,7 +124,7 @@ class _Trial:
 
     def _introduce(self, sock: socket.socket, pong: DnodeFrame) -> None:
         greeting = introduction.greeting_in(pong.payload)
-        if greeting is None and (self._identity.is_blank or pong.version < DNODE_VERSION_UNITS):
+        if greeting is None and (self._identity.is_blank or pong.version < DNODE_VERSION_TRANSACTIONS):
             self._identity.check(Claim())
             return
         hello = (greeting or Greeting()).challenge, os.urandom(introduction.NONCE_BYTES)

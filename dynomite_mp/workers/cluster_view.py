@@ -69,14 +69,14 @@ class ClusterViews:
         """Reads the file, and takes a snapshot of gossip if there is one."""
         self.told = told = ClusterView.published(snapshot) if snapshot else self.told
         self.stored = stored = read_stored(self._data_dir)
-        lacks_seeds = bool(self._config.join) and len(told.rows) == 1  # alone, a clone would meet no peer
+        has_no_seeds = bool(self._config.join) and len(told.rows) == 1  # alone, a clone would meet no peer
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)
             members = _members_of(stored.map, told) if stored.map is not None else None
             self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,), members)
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
-        elif stored.pinned and (lacks_seeds or would_hide_keys(stored.pinned, stored.id, told.topology)):
+        elif stored.pinned and (has_no_seeds or would_hide_keys(stored.pinned, stored.id, told.topology)):
             self.view = self._view_of(layout_of(stored.pinned, 0))
         else:
             self.view = told

@@ -14,7 +14,7 @@ from dynomite_mp.membership.gossip.membership import Membership
 from dynomite_mp.membership.gossip.own_record import OwnRecord
 from dynomite_mp.membership.gossip.packets import Kind
 from dynomite_mp.membership.gossip.probe import Prober
-from dynomite_mp.membership.gossip.record import Liveness, News
+from dynomite_mp.membership.gossip.record import Liveness, Update
 from dynomite_mp.membership.gossip.view import View
 
 MUTANTS: dict[str, "Mutant"] = {}
@@ -63,7 +63,7 @@ def _(right: Any) -> Any:
     return lambda self, now_ms: None
 
 
-@mutant("boot_ignored", "a restarted node is measured by its old incarnation", ("storm", "leave"), News, "rank")
+@mutant("boot_ignored", "a restarted node is measured by its old incarnation", ("storm", "leave"), Update, "rank")
 def _(right: Any) -> Any:
     return property(lambda self: (0, self.incarnation, self.liveness))
 
@@ -87,7 +87,7 @@ def _(right: Any) -> Any:
 
 @mutant("place_by_force", "a new node takes the tokens of a living one", ("intruder",), OwnRecord, "hear_rival")
 def _(right: Any) -> Any:
-    def hear_rival(self: OwnRecord, news: News, profile: Any) -> bool:
+    def hear_rival(self: OwnRecord, news: Update, profile: Any) -> bool:
         return right(self, replace(news, liveness=Liveness.DOWN), profile)
 
     return hear_rival

@@ -219,7 +219,7 @@ class DynoPipeline(Pipeline):
         super().__init__(client.connection_pool, client.response_callbacks, transaction, None)
         self._client = client
         self._gateway = client.connection_pool.gateway
-        self._is_unit = transaction
+        self._is_transaction = transaction
         self._is_pinned = is_pinned
 
     async def immediate_execute_command(self, *args: Any, **options: Any) -> Any:
@@ -235,8 +235,8 @@ class DynoPipeline(Pipeline):
             if self.scripts:
                 await self.load_scripts()
                 self.scripts = set()
-            if self._is_unit or self.explicit_transaction or self.watching:
-                results: list[Any] = await self._gateway.around("MULTI", commands, True, self._as_unit)
+            if self._is_transaction or self.explicit_transaction or self.watching:
+                results: list[Any] = await self._gateway.around("MULTI", commands, True, self._as_transaction)
             else:
                 results = await self._gateway.batch(commands, self._client.parse_response, self._is_pinned)
         finally:
@@ -261,7 +261,7 @@ class DynoPipeline(Pipeline):
             self._gateway.cluster.note_refusal(lease.pool, problem)
             raise
 
-    async def _as_unit(self, call: Call) -> list[Any]:
+    async def _as_transaction(self, call: Call) -> list[Any]:
         lease = await self._lease(call)
         self.command_stack, self.explicit_transaction = call.commands, True
         try:

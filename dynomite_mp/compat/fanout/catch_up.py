@@ -14,8 +14,8 @@ from typing import Any, Final, TypeVar
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.compat.fanout.hint_delivery import HintLanes
-from dynomite_mp.compat.fanout.hint_lane import now_ms
+from dynomite_mp.compat.fanout.hint_delivery import HintQueues
+from dynomite_mp.compat.fanout.hint_queue import now_ms
 from dynomite_mp.compat.fanout.hints import DirtyReason
 from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.datastore.dialect import reply_of
@@ -50,7 +50,7 @@ class CatchUp:
         self,
         context: WorkerContext,
         calls: PeerCalls,
-        hints: HintLanes,
+        hints: HintQueues,
         repair_keys: Callable[[Sequence[bytes]], Awaitable[bool]],
     ) -> None:
         self._context, self._calls, self._hints, self._repair_keys = context, calls, hints, repair_keys
@@ -74,7 +74,7 @@ class CatchUp:
         return identity == self._identity
 
     def mark(self, reason: DirtyReason) -> None:
-        self._hints.lane(self._calls.local_address).log.mark_dirty(reason, now_ms())
+        self._hints.queue(self._calls.local_address).log.mark_dirty(reason, now_ms())
 
     async def is_missing_writes(self) -> bool:
         try:

@@ -1,11 +1,11 @@
-"""Bringing missed writes to the replicas of this datacenter: one lane a replica, each with a log and a sender.
+"""Bringing missed writes to the replicas of this datacenter: one queue a replica, each with a log and a sender.
 
-    io[k] --HINT--> WanPath.drain --> log of the replica ~~read~~> HintLane --REQ, stamp, EXTENSION_RESENT--> replica
-                                                                   HintLane --DYNO CALL copy [keys]---------> replica
+    io[k] --HINT--> WanPath.drain --> log of the replica ~~read~~> HintQueue --REQ, stamp, EXTENSION_RESENT--> replica
+                                                                   HintQueue --DYNO CALL copy [keys]---------> replica
                                        ^----------- ack --------------/
 
-This node's own datastore is a replica like any other, reached through this node's own peer port. What a lane does, see
-hint_lane.
+This node's own datastore is a replica like any other, reached through this node's own peer port. What a queue does, see
+hint_queue.
 
 What it is not: it does not decide that a write was missed (the io workers do).
 
@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from dynomite_mp.compat.fanout.hint_lane import HintLane, now_ms
 from dynomite_mp.compat.fanout.hint_log import HintLog
+from dynomite_mp.compat.fanout.hint_queue import HintQueue, now_ms
 from dynomite_mp.compat.fanout.hints import DIRTY_TEXTS, Bounds, DirtyReason
 from dynomite_mp.compat.fanout.moved_nodes import KnownAddresses
 from dynomite_mp.enums import DataStore
@@ -38,8 +38,8 @@ MOVING_PREFIX: Final = "moving."
 DATACENTER_PREFIX: Final = "dc."
 
 
-class HintLanes:
-    """All lanes of the process. Logs of earlier lives are taken up when they start."""
+class HintQueues:
+    """All queues of the process. Logs of earlier lives are taken up when they start."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class HintLanes:
         self._bounds = bounds
         self._rate = rate
         self._data_store = data_store
-        self._lanes: dict[str, HintLane] = {}
+        self._queues: dict[str, HintQueue] = {}
         self._queue_logs: dict[str, HintLog] = {}
         self._watchers: dict[str, tuple[int, int]] = {}  # by replica: the io worker's number, and the log's end then
         self.tell_empty: Callable[[str, int], object] = lambda _address, _number: None
@@ -68,18 +68,18 @@ class HintLanes:
         for path in self._folder.glob(MOVING_PREFIX + "*"):
             self._arrive(path)
         for path in sorted(self._folder.glob(NODE_PREFIX + "*")):
-            self.lane(unquote(path.name.removeprefix(NODE_PREFIX)))
+            self.queue(unquote(path.name.removeprefix(NODE_PREFIX)))
 
     def close(self) -> None:
-        for lane in self._lanes.values():
-            lane.close()
-        self._lanes.clear()
+        for queue in self._queues.values():
+            queue.close()
+        self._queues.clear()
 
-    def lane(self, address: str) -> HintLane:
-        found = self._lanes.get(address)
+    def queue(self, address: str) -> HintQueue:
+        found = self._queues.get(address)
         if found is None:
             made = HintLog(self._path_of(address), self._bounds.bytes_max)
-            found = self._lanes[address] = HintLane(
+            found = self._queues[address] = HintQueue(
                 address, made, self._calls, self._bounds, self._rate, self._data_store
             )
             found.on_progress = self._on_progress
@@ -90,15 +90,15 @@ class HintLanes:
         moved, unsure = self._addresses.take(topology)
         leaving = []
         for before, now in moved.items():  # all leave before one arrives: two may have changed places
-            if before in self._lanes:
-                self._lanes.pop(before).close()
+            if before in self._queues:
+                self._queues.pop(before).close()
             if self._path_of(before).exists():
                 log.warning("%s is at %s now, and gets there what was kept for it", before, now)
                 leaving.append(self._path_of(before).rename(self._folder / f"{MOVING_PREFIX}{quote(now, safe='')}"))
         for path in leaving:
             self._arrive(path)
         for address in unsure:
-            if self.lane(address).log.mark_dirty(DirtyReason.MOVED, now_ms()):
+            if self.queue(address).log.mark_dirty(DirtyReason.MOVED, now_ms()):
                 log.warning("%s: %s", address, DIRTY_TEXTS[DirtyReason.MOVED])
 
     def _arrive(self, path: Path) -> None:
@@ -106,20 +106,20 @@ class HintLanes:
         address = unquote(path.name.removeprefix(MOVING_PREFIX))
         if not self._path_of(address).exists():
             path.rename(self._path_of(address))
-            self.lane(address)
+            self.queue(address)
             return
-        moving, lane = HintLog(path, self._bounds.bytes_max), self.lane(address)
+        moving, queue = HintLog(path, self._bounds.bytes_max), self.queue(address)
         records, position = moving.read(moving.acked)
         while records:
             for _, _, at_ms, payload in records:
-                lane.log.append(payload, at_ms)
+                queue.log.append(payload, at_ms)
             records, position = moving.read(position)
         if moving.dirty_reason:
-            lane.log.mark_dirty(moving.dirty_reason, now_ms())
-        lane.log.write()
+            queue.log.mark_dirty(moving.dirty_reason, now_ms())
+        queue.log.write()
         moving.close()
         shutil.rmtree(path)
-        lane.wake()
+        queue.wake()
 
     def _path_of(self, address: str) -> Path:
         return self._folder / (NODE_PREFIX + quote(address, safe=""))
@@ -132,27 +132,27 @@ class HintLanes:
 
     def logs(self) -> dict[str, HintLog]:
         """By the address of the replica, or the name of the datacenter."""
-        return {address: lane.log for address, lane in self._lanes.items()} | self._queue_logs
+        return {address: queue.log for address, queue in self._queues.items()} | self._queue_logs
 
     def log_of(self, node: bytes) -> HintLog:
-        return self.lane(node.decode()).log
+        return self.queue(node.decode()).log
 
     def wrote(self, nodes: Iterable[bytes]) -> None:
         """The logs of these nodes have new records."""
         for node in nodes:
-            self.lane(node.decode()).wake()
+            self.queue(node.decode()).wake()
 
     def watch(self, address: str, number: int) -> None:
         """The io worker wants to know when the replica has the hints that are in its log now."""
-        lane = self._lanes.get(address)
+        queue = self._queues.get(address)
         if self._watchers.get(address, (None,))[0] != number:
-            self._watchers[address] = number, lane.log.end if lane is not None else 0
+            self._watchers[address] = number, queue.log.end if queue is not None else 0
         self._on_progress(address)
 
     def _on_progress(self, address: str) -> None:
         """A replica whose log is DIRTY is behind until a repair has ended."""
-        lane, watch = self._lanes.get(address), self._watchers.get(address)
-        if watch is not None and (lane is None or (lane.log.acked >= watch[1] and not lane.log.dirty_reason)):
+        queue, watch = self._queues.get(address), self._watchers.get(address)
+        if watch is not None and (queue is None or (queue.log.acked >= watch[1] and not queue.log.dirty_reason)):
             self.tell_empty(address, self._watchers.pop(address)[0])
 
     def backlog_ms(self, names: Container[str]) -> float:
@@ -164,28 +164,28 @@ class HintLanes:
 
     def set_aside(self) -> None:
         """Fan-out has ended. Hints that remain cannot be delivered any more, but their files are kept."""
-        for lane in self._lanes.values():
-            records = lane.log.records
-            lane.close()
+        for queue in self._queues.values():
+            records = queue.log.records
+            queue.close()
             if records:
-                kept = lane.log.path.rename(self._folder / f"undelivered.{now_ms()}.{lane.log.path.name}")
-                log.error("%d hints for %s were not delivered before the switch: see %s", records, lane.address, kept)
+                kept = queue.log.path.rename(self._folder / f"undelivered.{now_ms()}.{queue.log.path.name}")
+                log.error("%d hints for %s were not delivered before the switch: see %s", records, queue.address, kept)
             else:
-                shutil.rmtree(lane.log.path, ignore_errors=True)
-        self._lanes.clear()
+                shutil.rmtree(queue.log.path, ignore_errors=True)
+        self._queues.clear()
 
     def overflowed(self, addresses: Iterable[str]) -> None:
         """An io worker had to drop records, and nobody knows whose: any replica may have missed some."""
         for address in addresses:
-            self.lane(address)
-        for one in (*(lane.log for lane in self._lanes.values()), *self._queue_logs.values()):
+            self.queue(address)
+        for one in (*(queue.log for queue in self._queues.values()), *self._queue_logs.values()):
             if one.mark_dirty(DirtyReason.OVERFLOW, now_ms()):
                 log.error("%s may have missed writes: %s", one.path.name, DIRTY_TEXTS[DirtyReason.OVERFLOW])
 
     def tick(self) -> None:
         """Once a second."""
-        for lane in self._lanes.values():
-            lane.expire()
+        for queue in self._queues.values():
+            queue.expire()
         for one in self.logs().values():
             one.settle(now_ms())
             one.save()
@@ -194,7 +194,7 @@ class HintLanes:
 
     async def sync(self) -> None:
         """All that is written is on the disk; of what the disk has lost nobody knows how much."""
-        logs = [*(lane.log for lane in self._lanes.values()), *self._queue_logs.values()]
+        logs = [*(queue.log for queue in self._queues.values()), *self._queue_logs.values()]
         written = [(one, fds) for one in logs if (fds := one.unsynced_fds())]
         if not written:
             return
@@ -204,23 +204,23 @@ class HintLanes:
                 log.error("%s cannot be synced: %s; a comparison will mend what is lost", one.path, failure)
 
     def rows(self) -> tuple[HintRow, ...]:
-        """Every lane and queue, for the bulletin."""
-        lanes = [(address, lane.log) for address, lane in sorted(self._lanes.items())]
-        queues = [(f"datacenter {name}", one) for name, one in sorted(self._queue_logs.items())]
-        return tuple(_row(name, one, now_ms()) for name, one in (*lanes, *queues))
+        """Return the queues of all replicas and datacenters, for the bulletin."""
+        queues = [(address, queue.log) for address, queue in sorted(self._queues.items())]
+        queues += [(f"datacenter {name}", one) for name, one in sorted(self._queue_logs.items())]
+        return tuple(_row(name, one, now_ms()) for name, one in queues)
 
     def is_bringing(self) -> bool:
         """Whether a replica is getting what it missed."""
-        return any(lane.log.records and not lane.is_away for lane in self._lanes.values())
+        return any(queue.log.records and not queue.is_away for queue in self._queues.values())
 
     async def on_hints(self, address: str) -> list[Any]:
         """What another node asks of its own writes: how many wait for it here, and whether some were given up."""
-        lane = self._lanes.get(address)
-        if lane is None:
+        queue = self._queues.get(address)
+        if queue is None:
             return [0, False]
-        if lane.log.records:
-            lane.hurry()
-        return [lane.log.records, bool(lane.log.dirty_reason)]
+        if queue.log.records:
+            queue.hurry()
+        return [queue.log.records, bool(queue.log.dirty_reason)]
 
     async def _on_queued(self, datacenter: str) -> int:
         """A node there asks for how long the oldest write for it has waited here, in ms; 0: none waits."""

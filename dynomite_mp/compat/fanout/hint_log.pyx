@@ -13,7 +13,7 @@ buffer releases those records only afterwards. So after a process crash, each re
 buffer.
 
 write() does not sync. The replication process syncs every `hint_sync_ms`, but at most every 50 ms:
-ReplicationWorker._sync_hints (worker.py) calls HintLanes.sync (hint_delivery.py), which syncs the files that
+ReplicationWorker._sync_hints (worker.py) calls HintQueues.sync (hint_delivery.py), which syncs the files that
 unsynced_fds() returns. A machine failure therefore loses the hints of about that interval. A failed sync marks the log
 DIRTY. close() syncs the segments that are open. DIRTY means that hints may be missing, so the replica needs a repair.
 

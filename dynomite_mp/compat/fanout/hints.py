@@ -1,15 +1,15 @@
 """What becomes of a write that a replica missed: the rules of hints, without files, connections or a clock.
 
-A hint is a record of a write that one replica missed, or may have missed. It lies in the log of that replica's lane
-until the replica has it. This module says how a record is brought there, when a lane gives up keeping every record
-(then it is DIRTY, and a comparison mends it), and up to where a lane is acknowledged while answers come in any order.
+A hint is a record of a write that one replica missed, or may have missed. It lies in the log of that replica's queue
+until the replica has it. This module says how a record is brought there, when a queue gives up keeping every record
+(then it is DIRTY, and a comparison mends it), and up to where a queue is acknowledged while answers come in any order.
 
     record --replay_action--> RESEND: the write itself, with its stamp; a replica that has it, or a newer one, skips it
                           \\-> COPY:   its keys are fetched by the replica from another one, once a key
 
-Not here: the log (replication.hint_log), sending (replication.hint_lane), comparing (replicas.comparison).
+Not here: the log (replication.hint_log), sending (replication.hint_queue), comparing (replicas.comparison).
 
-Invariants: only what may be done twice is re-sent; a lane that lost a record is DIRTY.
+Invariants: only what may be done twice is re-sent; a queue that lost a record is DIRTY.
 """
 
 from collections.abc import Iterable
@@ -34,7 +34,7 @@ class Replay(IntEnum):
 
 
 class DirtyReason(IntEnum):
-    """Why a lane does not hold every record. 0 is none: it does."""
+    """Why a queue does not hold every record. 0 is none: it does."""
 
     NONE = 0
     FULL = 1
@@ -79,7 +79,7 @@ def replay_action(kind: int, is_repeatable: bool, stamp: int) -> Replay:
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """How much a lane keeps. 0 bytes keeps nothing; an age of 0 has no limit."""
+    """How much a queue keeps. 0 bytes keeps nothing; an age of 0 has no limit."""
 
     bytes_max: int
     age_ms_max: int = 0
@@ -123,7 +123,7 @@ class Pace:
 
 
 class CopiedKeys:
-    """Keys of a lane and when their last copy began: a record older than that, by a margin, is in the copy.
+    """Keys of a queue and when their last copy began: a record older than that, by a margin, is in the copy.
 
     The margin is for the other replicas: a write is known to be missed here before they all have it.
     """

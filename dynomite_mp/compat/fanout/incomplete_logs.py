@@ -1,14 +1,14 @@
 """Lanes that are DIRTY, mended: what a replica or a datacenter missed is not known any more, so its nodes compare.
 
-    lane of a replica        the replica compares what it owns with the other racks of the datacenter;
+    queue of a replica        the replica compares what it owns with the other racks of the datacenter;
                              without any, with the other datacenters
     queue of a datacenter    every node of one of its racks compares what it owns, with all datacenters
     whoever compares         asks all nodes who lacks something: where no stamps are left, that decides
 
-What it is not: it does not say when a lane is DIRTY (replication/hint_log), and compares nothing itself (rounds).
+What it is not: it does not say when a queue is DIRTY (replication/hint_log), and compares nothing itself (rounds).
 
-Invariants: a lane is clean only when all of these comparisons have ended with nothing different and nobody left out,
-and nothing more was given up since they began; a lane whose nodes cannot be asked is tried again after AGAIN_S.
+Invariants: a queue is clean only when all of these comparisons have ended with nothing different and nobody left out,
+and nothing more was given up since they began; a queue whose nodes cannot be asked is tried again after AGAIN_S.
 """
 
 import asyncio
@@ -16,8 +16,8 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
-from dynomite_mp.compat.fanout.hint_delivery import HintLanes
-from dynomite_mp.compat.fanout.hint_lane import now_ms
+from dynomite_mp.compat.fanout.hint_delivery import HintQueues
+from dynomite_mp.compat.fanout.hint_queue import now_ms
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.replication.repair.key_repair import HOUR_MS, Asker
@@ -30,17 +30,17 @@ COMPARE_VERB: Final = "compare"
 LACKING_VERB: Final = "lacking"
 
 
-class DirtyLanes:
+class DirtyQueues:
     """One a replication process. `compare(datacenters)` is this node's own verb."""
 
     def __init__(
-        self, hints: HintLanes, calls: Asker, compare: Callable[[Sequence[str]], Awaitable[list[Any]]]
+        self, hints: HintQueues, calls: Asker, compare: Callable[[Sequence[str]], Awaitable[list[Any]]]
     ) -> None:
         self._hints = hints
         self._calls = calls
         self._compare = compare
         self._topology: Topology | None = None
-        self._tasks: dict[str, asyncio.Task[None]] = {}  # by lane: none waits for the nodes of another one
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by queue: none waits for the nodes of another one
         self._again_s: dict[str, float] = {}
 
     def swap(self, topology: Topology) -> None:
@@ -78,12 +78,12 @@ class DirtyLanes:
 
     async def _repair(self, topology: Topology, name: str) -> None:
         try:
-            await self._mend_lane(topology, name)
+            await self._repair_queue(topology, name)
         finally:
             del self._tasks[name]
             self._again_s[name] = asyncio.get_running_loop().time() + AGAIN_S
 
-    async def _mend_lane(self, topology: Topology, name: str) -> None:
+    async def _repair_queue(self, topology: Topology, name: str) -> None:
         one = self._hints.logs().get(name)
         nodes, datacenters = who_compares(topology, name)
         if one is None or not nodes:
@@ -110,7 +110,7 @@ class DirtyLanes:
 
 
 def who_compares(topology: Topology, name: str) -> tuple[list[Node], list[str]]:
-    """For the lane of a replica's address or a datacenter's name: these nodes, with the replicas in these datacenters,
+    """For the queue of a replica's address or a datacenter's name: these nodes, with the replicas in these datacenters,
     or in all if none is named; nobody for one that has left."""
     datacenter = topology.datacenter(name)
     if datacenter is not None:

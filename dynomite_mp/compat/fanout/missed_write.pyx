@@ -3,7 +3,7 @@
     HINT payload --MissedWrite(payload, at_ms)--> keys, request, extension: stamp, id, "comes again"
                                                   name: of writes of one name only the newest counts
 
-What it is not: it sends nothing (replication.hint_lane), and what may be sent again replicas.hints says.
+What it is not: it sends nothing (replication.hint_queue), and what may be sent again replicas.hints says.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize

@@ -2,7 +2,7 @@
 
     io[k] --REPLICATE--> drain_ring --> WanPath --> other datacenters
     io[k] <--REPLICA_REPLY-- on_verdict <--+
-    io[k] --HINT--> drain_ring --> WanPath: log of the replica --> HintLanes --> replicas of this datacenter
+    io[k] --HINT--> drain_ring --> WanPath: log of the replica --> HintQueues --> replicas of this datacenter
 
 No io worker waits for it, except for DC_EACH_SAFE_QUORUM.
 """
@@ -15,10 +15,10 @@ from typing import Final
 from dynomite_mp.compat.fanout.catch_up import CatchUp
 from dynomite_mp.compat.fanout.datacenters.mesh import WanMesh
 from dynomite_mp.compat.fanout.datacenters.path import WanPath
-from dynomite_mp.compat.fanout.hint_delivery import HintLanes
-from dynomite_mp.compat.fanout.hint_lane import now_ms
+from dynomite_mp.compat.fanout.hint_delivery import HintQueues
+from dynomite_mp.compat.fanout.hint_queue import now_ms
 from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
-from dynomite_mp.compat.fanout.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyLanes
+from dynomite_mp.compat.fanout.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyQueues
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.bulletin import Bulletin
@@ -73,10 +73,10 @@ class FanoutProcess:
         )
         self._other_verbs = dict(calls.handlers)
         bounds = Bounds(config.hint_log_bytes_max, config.hint_age_ms_max)
-        self.hints = hints = HintLanes(context.data_dir / "hints", calls, bounds, config.hint_rate, config.data_store)
-        hints.tell_empty = proxies.io(0).lane_empty
+        self.hints = hints = HintQueues(context.data_dir / "hints", calls, bounds, config.hint_rate, config.data_store)
+        hints.tell_empty = proxies.io(0).hints_empty
         self._path.set_logs(hints.queue_log, hints.log_of, hints.wrote, config.hint_age_ms_max)
-        self._dirty = DirtyLanes(hints, calls, repairs.rounds.compare)
+        self._dirty = DirtyQueues(hints, calls, repairs.rounds.compare)
         self._catch_up = CatchUp(context, calls, hints, repairs.repair_keys)
         calls.handlers.update({COMPARE_VERB: repairs.rounds.compare, LACKING_VERB: self._dirty.on_lacking})
         self._before = repairs.rounds.lacking, repairs.rounds.has_writes

@@ -55,7 +55,7 @@ class CatchUp:
         """The addresses of this datacenter's nodes that run an earlier release."""
         self.is_complete = False
         self.since_ms = time.time_ns() // 1_000_000
-        fanout.missed.on_behind = replication.lane_watch
+        fanout.missed.on_behind = replication.hints_watch
         path.questions.on_behind = self.doubt
 
     def begin(self, peers: Iterable[str]) -> None:

@@ -58,11 +58,11 @@ def reshape_frame(command_id: int, request: bytes, reply: bytes) -> bytes:
         return NULL if reply[1:2] == b"-" else reply
     requests, _, _ = frame_requests(request)
     if requests and command.name == "dyno:unit":
-        return _of_unit(requests[0].args, reply)
+        return _of_transaction(requests[0].args, reply)
     return reshape(command, requests[0].args, reply) if requests else reply
 
 
-def _of_unit(words: Words, reply: bytes) -> bytes:
+def _of_transaction(words: Words, reply: bytes) -> bytes:
     """Convert the reply of a transaction, each element by the command that it answers."""
 
     def shaped(asked: bytes, answer: bytes) -> bytes:

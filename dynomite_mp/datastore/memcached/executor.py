@@ -37,7 +37,7 @@ from dynomite_mp.datastore.memcached.writes import (
     miss,
 )
 from dynomite_mp.datastore.work import Executed, Work
-from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECT, KEYS, KIND, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
@@ -109,11 +109,11 @@ class MemcacheExecutor:
         return True
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
-        writes = [write for write in writes if write[3]]
-        steps = [Step(write[3], words_in(write[3]), write[0]) for write in writes]
-        is_overwrite = all(write[0] == OVERWRITE for write in writes)
-        size_bytes = sum(len(write[3]) for write in writes)
-        return Work(True, [write[2][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
+        writes = [write for write in writes if write[COMMAND]]
+        steps = [Step(write[COMMAND], words_in(write[COMMAND]), write[KIND]) for write in writes]
+        is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
+        size_bytes = sum(len(write[COMMAND]) for write in writes)
+        return Work(True, [write[KEYS][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
 
     def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
         executed, first = Executed(), 0
@@ -159,7 +159,7 @@ class MemcacheExecutor:
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
                     refused.append((work, step.words[1]))
                 for write in made:
-                    executed.keys.add(write[2][0])
+                    executed.keys.add(write[KEYS][0])
                 writes += made
             work.writes = writes
         if refused:

@@ -12,7 +12,7 @@ docs/memcached.md states the rules for users.
 from typing import Final
 
 from dynomite_mp.datastore.memcached.writes import MARKS, flags_in, is_miss
-from dynomite_mp.protocol.log.entries import CREATE, EXPECT, MODIFY, REPLAY, RESTATE, Write
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECT, MODIFY, REPLAY, RESTATE, Write
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 NEVER: Final = -1
@@ -63,7 +63,7 @@ class ItemConflicts:
         return "increment" if is_plain else ""
 
     def is_removal(self, write: Write) -> bool:
-        return is_miss(write) or words_in(write[3])[0] == b"mc:delete"
+        return is_miss(write) or words_in(write[COMMAND])[0] == b"mc:delete"
 
     def merge_value(self, timestamp: int) -> bool:
         return timestamp > self._last

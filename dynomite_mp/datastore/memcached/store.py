@@ -20,7 +20,7 @@ from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion
 from dynomite_mp.datastore.work import Applied
-from dynomite_mp.protocol.log.entries import CREATE, OVERWRITE, Entry, Write
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, KEYS, OVERWRITE, WRITES, Entry, Write
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
@@ -138,12 +138,12 @@ class MemcacheStore:
         writes: list[tuple[int, Write]] = []
         for entry in entries:
             writes += [(entry.seq, (OVERWRITE, 0, (key,), deletion(key), b"", 0)) for key in entry.absent]
-            for write in [write for operation in entry.operations for write in operation[4]]:
-                if not write[2]:
+            for write in [write for operation in entry.operations for write in operation[WRITES]]:
+                if not write[KEYS]:
                     yield from self._apply_part(writes, unstored, applied, is_last=False)
                     yield from self._keyspace.flush()
                     writes, unstored = [], b""
-                elif write[3] and write[2][0] not in dirty:
+                elif write[COMMAND] and write[KEYS][0] not in dirty:
                     writes.append((entry.seq, write))
         yield from self._apply_part(writes, unstored, applied, is_last=True)
         return applied
@@ -153,15 +153,15 @@ class MemcacheStore:
     ) -> Job[None]:
         """Apply writes, given with their sequence numbers, among which there is no flush."""
         now_ms, ahead_s = self._clock_ms(), self._transactions.ahead_s
-        commands = [text_of(relative_request(write[3], now_ms, ahead_s)) for _, write in writes]
+        commands = [text_of(relative_request(write[COMMAND], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
         failed = []
         for at, (seq, write) in enumerate(writes):
             reply = replies[at]
             if reply.startswith(FAILED):
-                failed.append(text_of(deletion(write[2][0])))
-            elif write[4] == HIT and reply.startswith(MISSES):
-                applied.dirty.setdefault(write[2][0], seq)
+                failed.append(text_of(deletion(write[KEYS][0])))
+            elif write[EXPECTED] == HIT and reply.startswith(MISSES):
+                applied.dirty.setdefault(write[KEYS][0], seq)
         if failed:
             yield from self._transactions.write(failed, None, is_last=is_last)
 
@@ -209,4 +209,4 @@ class MemcacheStore:
         return self.values(keys, is_portable, now_ms)
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
-        return [(CREATE, 0, write[2], command, b"", 0) for write in writes if (command := addition(write[3]))]
+        return [(CREATE, 0, write[KEYS], command, b"", 0) for write in writes if (command := addition(write[COMMAND]))]

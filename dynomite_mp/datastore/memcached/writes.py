@@ -23,7 +23,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
-from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, KEYS, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.memcache.forms import absolute_request
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
@@ -83,7 +83,7 @@ def miss(key: bytes) -> Write:
 
 def is_miss(write: Write) -> bool:
     """The writes of clients' own deletions have the form of `deletion`."""
-    return write[3].startswith(b"*3\r\n$5\r\nmc:md\r\n")
+    return write[COMMAND].startswith(b"*3\r\n$5\r\nmc:md\r\n")
 
 
 def addition(command: bytes) -> bytes | None:
@@ -153,10 +153,10 @@ class MemcacheCommands:
         return OVERWRITE, 0, (words[1],), command, b"", item.expiry * 1000
 
     def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
-        key = write[2][0]
-        item = stored_item(words_in(write[3])) if words_in(command) == [b"mc:get", key] else None
+        key = write[KEYS][0]
+        item = stored_item(words_in(write[COMMAND])) if words_in(command) == [b"mc:get", key] else None
         if item is None:
             return None
-        if 0 < write[5] <= now_ms:
+        if 0 < write[DEADLINE] <= now_ms:
             return b"END\r\n"
         return b"VALUE %b %d %d\r\n%b\r\nEND\r\n" % (key, item.flags, len(item.value), item.value)

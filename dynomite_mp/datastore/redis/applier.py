@@ -22,7 +22,7 @@ from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.datastore.work import Applied
-from dynomite_mp.protocol.log.entries import EXPECT, OVERWRITE, RELOAD, Entry, Write
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, KEYS, KIND, OVERWRITE, RELOAD, WRITES, Entry, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes, as_strings, as_writes
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
@@ -86,14 +86,14 @@ class Applier:
             is_plain = not (dirty or found or own.has_keyless or own.has_commandless)
             writes += own if is_plain else ()
             for write in () if is_plain else own:
-                keys = write[2]
+                keys = write[KEYS]
                 is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
                 if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
                     replaced.update(key for key in keys if key in dirty)
                     for key in keys:
                         found.pop(key, None)
                     writes.append(write)
-                elif write[0] == RELOAD or is_dirty:
+                elif write[KIND] == RELOAD or is_dirty:
                     for key in keys:
                         found.setdefault(key, entry.seq)
                 elif swapped := swapped_by(write):
@@ -101,10 +101,10 @@ class Applier:
                         found.setdefault(key, entry.seq)
                     applied.has_moved_keys = True
                     writes.append(write)
-                elif not keys and write[3].startswith(HEAD):  # a script of an earlier release's entry
-                    rules, script = opened(write[3])
+                elif not keys and write[COMMAND].startswith(HEAD):  # a script of an earlier release's entry
+                    rules, script = opened(write[COMMAND])
                     writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
-                elif write[3]:
+                elif write[COMMAND]:
                     writes.append(write)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         return writes, seqs
@@ -132,14 +132,14 @@ def _note_failures(applied: Applied, writes: Writes, seqs: list[int], replies: S
 
 def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
     """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
-    writes = [part for operation in entry.operations for write in operation[4] for part in by_key(write)]
-    applied.has_moved_keys |= any(not write[2] and write[3] not in (b"", FLUSH) for write in writes)
+    writes = [part for operation in entry.operations for write in operation[WRITES] for part in by_key(write)]
+    applied.has_moved_keys |= any(not write[KEYS] and write[COMMAND] not in (b"", FLUSH) for write in writes)
     return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
 
 
 def _replaces(write: Write) -> bool:
     """Whether the write's keys end the same whatever they held before."""
-    return write[0] == OVERWRITE and REPLACING.match(write[3]) is not None
+    return write[KIND] == OVERWRITE and REPLACING.match(write[COMMAND]) is not None
 
 
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:

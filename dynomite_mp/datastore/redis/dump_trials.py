@@ -5,7 +5,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.transactions import UNUSED_KEY, Transactions
-from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.log.entries import COMMAND, Write
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -23,7 +23,7 @@ class DumpTrials:
         self._accepted: set[bytes] = set()
 
     def accepts(self, values: Iterable[Write]) -> Job[bool]:
-        dumps = sorted((words_in(write[3])[3] for write in values if write[3].startswith(RESTORE)), key=len)
+        dumps = sorted((words_in(write[COMMAND])[3] for write in values if write[COMMAND].startswith(RESTORE)), key=len)
         smallest = {dump[ENCODING] + dump[RDB_VERSION]: dump for dump in reversed(dumps)}
         untried = (dump for form, dump in smallest.items() if form not in self._accepted)
         steps = [(0, request(b"RESTORE", UNUSED_KEY, 1, dump, b"REPLACE", b"ABSTTL")) for dump in untried]

@@ -29,7 +29,9 @@ from dynomite_mp.protocol.log.slices cimport (
 )
 
 from dynomite_mp.errors import Fate
-from dynomite_mp.protocol.log.entries import CANCELLED, NEW_KEY, OVERWRITE, RELOAD, REPLAY
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED, DATABASE, DEADLINE, KEYS, KIND, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+)
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
@@ -199,7 +201,7 @@ cdef class RedisExecutor:
         elif plan.given is not None:
             plan.steps = steps_of(plan.given)
             if plan.given.has_commandless:
-                plan.writes = as_writes([write for write in plan.given if write[0] == CANCELLED])
+                plan.writes = as_writes([write for write in plan.given if write[KIND] == CANCELLED])
         elif plan.commands:
             if plan.scripts is not None:
                 wrap_scripts(plan, self.position, self.functions)
@@ -335,7 +337,7 @@ cdef class RedisExecutor:
                 writes.append(write)
             else:
                 for made in self.effects.of_command(database, command, reply):
-                    if deadline == NEW_KEY and not made[5]:
+                    if deadline == NEW_KEY and not made[DEADLINE]:
                         made = (*made[:5], NEW_KEY)
                     writes.append((REPLAY, *made[1:]) if kind == REPLAY else made)
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
@@ -510,10 +512,10 @@ cdef list without_keys(list writes, set keys):
     """A write of one of these keys is left out, and followers get the values of the others that it writes."""
     cdef list kept = []
     for write in writes:
-        if keys.isdisjoint(write[2]):
+        if keys.isdisjoint(write[KEYS]):
             kept.append(write)
         elif own := tuple([key for key in written_by(write) if key not in keys]):
-            kept.append((RELOAD, write[1], own, b"", b"", 0))
+            kept.append((RELOAD, write[DATABASE], own, b"", b"", 0))
     return kept
 
 

@@ -22,7 +22,7 @@ from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
-from dynomite_mp.protocol.log.entries import EXPECT, Write
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, Write
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -65,7 +65,7 @@ class FieldDeadlines:
 
     def checks(self, writes: Sequence[Write], operations: Iterable[Sequence[Write]]) -> Job[list[Write]]:
         """Return the checks for the end of an entry. `writes` has at least those of its writes that are CONCERNED."""
-        matches = [(found, write) for write in writes if (found := CONCERNED.match(write[3]))]
+        matches = [(found, write) for write in writes if (found := CONCERNED.match(write[COMMAND]))]
         were_in_use = self._are_in_use = self._are_in_use or any(found[2] for found, _ in matches)
         self._is_outdated |= any(not found.lastindex for found, _ in matches)  # a value may bring such fields
         if self._is_outdated and (not matches or any(found.lastindex for found, _ in matches)):
@@ -88,7 +88,7 @@ class WrittenHash:
     sums: set[bytes] = field(default_factory=set)
     """Fields of HINCRBYFLOAT, which has no expected reply. After HPERSIST, only their values differ."""
     may_be_empty: bool = False
-    may_lack_deadline: bool = False
+    may_miss_deadline: bool = False
     """A follower may have deleted the key with its last field, and then created it anew."""
 
     def questions(self, database: int, key: bytes) -> Iterator[Step]:
@@ -96,7 +96,7 @@ class WrittenHash:
             yield database, request(b"HPEXPIRETIME", key, b"FIELDS", len(self.fields), *sorted(self.fields))
         if self.sums:
             yield database, request(b"HMGET", key, *sorted(self.sums))
-        if self.may_lack_deadline:
+        if self.may_miss_deadline:
             yield database, request(b"PEXPIRETIME", key)
 
 
@@ -107,9 +107,9 @@ def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
             if CARRYING.match(command):
                 hashes[names[-1]] = deepcopy(written)
             elif CREATING.match(command):
-                written.may_lack_deadline |= written.may_be_empty
+                written.may_miss_deadline |= written.may_be_empty
             elif deadline:
-                written.may_lack_deadline = False
+                written.may_miss_deadline = False
         if (found := CONCERNED.match(command)) and found[3]:
             hashes[names[0]].may_be_empty = True
         elif found and found.lastindex:

@@ -8,7 +8,8 @@ from bisect import bisect_right, insort
 from operator import itemgetter
 
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, RESTATE, remembered, reminder_of,
+    CANCELLED, COMMAND, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD,
+    REPLAY, RESTATE, remembered, reminder_of,
 )
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
 from dynomite_mp.datastore.redis.steps import split_name
@@ -33,7 +34,7 @@ cdef WriteParser PARSER = WriteParser(MEANINGS, OTHER, FLOAT_STEP_AT)
 
 cdef list removed_elements(tuple write, Parsed found):
     """The elements that a pop or an LREM has removed."""
-    expected = write[4]
+    expected = write[EXPECTED]
     if found.name == b"lrem":
         return found.groups[1] * int(expected[1:] or 1)
     return [text_of(one) for one in (elements_of(expected) if expected.startswith(b"*") else [expected])]
@@ -67,11 +68,11 @@ cdef class KeyConflicts:
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
 
     def note(self, int64_t timestamp, tuple write, bint is_merged):
-        if write[0] == CANCELLED:
+        if write[KIND] == CANCELLED:
             write = remembered(write)
-        kind = write[0]
+        kind = write[KIND]
         if kind == CANCELLED and is_merged:
-            self.popped[write[4]] = self.popped.get(write[4], 0) - 1
+            self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
         if kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
             return
         if is_merged:
@@ -100,20 +101,20 @@ cdef class KeyConflicts:
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
-        if write[5] == NEW_KEY or write[0] == CREATE:
+        if write[DEADLINE] == NEW_KEY or write[KIND] == CREATE:
             self.born = max(self.born, timestamp)
-        elif timestamp >= self.deadline_set and (write[0] == OVERWRITE or changes_expiry(write)):
-            self.deadline, self.deadline_set = write[5], timestamp
+        elif timestamp >= self.deadline_set and (write[KIND] == OVERWRITE or changes_expiry(write)):
+            self.deadline, self.deadline_set = write[DEADLINE], timestamp
 
     cdef keep(self, int64_t timestamp, tuple write, Parsed found):
         insert_timed(self.writes, timestamp, write)
         family, action, _, _ = found.meaning
-        if action != "expire" and (write[0] != CREATE or found.meaning is not OTHER):
+        if action != "expire" and (write[KIND] != CREATE or found.meaning is not OTHER):
             self.families.add(family)
         for field in found.fields if action in ("assign", "add") else ():
             if timestamp < self.assigned.get(field, UNASSIGNED)[0]:
                 continue
-            if action == "add" or write[0] == CREATE:
+            if action == "add" or write[KIND] == CREATE:
                 insert_timed(self.added.setdefault(field, []), timestamp, write)
             else:
                 self.assigned[field] = timestamp, found.name not in REMOVALS
@@ -121,9 +122,9 @@ cdef class KeyConflicts:
 
     def outdate(self, int64_t timestamp, tuple write):
         self.note_life(timestamp, write)
-        if write[0] == OVERWRITE and timestamp >= self.overwritten:
+        if write[KIND] == OVERWRITE and timestamp >= self.overwritten:
             self.forget_until(timestamp, write)
-        elif write[0] == MODIFY and "hash" in self.families:
+        elif write[KIND] == MODIFY and "hash" in self.families:
             found = PARSER.parsed(write)
             for field in found.fields if found.meaning in HASH_ASSIGNS else ():
                 self.outdate_field(field, timestamp, found)
@@ -136,7 +137,7 @@ cdef class KeyConflicts:
 
     cdef forget_until(self, int64_t timestamp, tuple overwrite):
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
-        self.is_set = words_in(overwrite[3])[0].lower() not in REMOVALS
+        self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
         if self.writes and self.writes[0][0] <= timestamp:
             later = later_than(self.writes, timestamp)
             self.writes, self.families, self.assigned, self.added = [], set(), {}, {}
@@ -152,18 +153,18 @@ cdef class KeyConflicts:
         return PARSER.label
 
     def is_removal(self, tuple write):
-        return write[0] == OVERWRITE and PARSER.parsed(write).name in REMOVALS
+        return write[KIND] == OVERWRITE and PARSER.parsed(write).name in REMOVALS
 
     def merge_value(self, int64_t timestamp):
         return timestamp > self.last
 
     def merge(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
-        kind = write[0]
+        kind = write[KIND]
         if kind in (REPLAY, CANCELLED, RESTATE) or self.overwritten > timestamp:
             return []
         if kind == OVERWRITE:
             return self.replaced(timestamp, write, now_ms)
-        is_dated = max(self.overwritten, self.expiry_set) != NEVER or (kind == MODIFY and 0 < write[5] <= now_ms)
+        is_dated = max(self.overwritten, self.expiry_set) != NEVER or (kind == MODIFY and 0 < write[DEADLINE] <= now_ms)
         if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
@@ -180,7 +181,7 @@ cdef class KeyConflicts:
         return self.modified(timestamp, write, found)
 
     cdef list modified(self, int64_t timestamp, tuple write, Parsed found):
-        kind, (family, action, _, _) = write[0], found.meaning
+        kind, (family, action, _, _) = write[KIND], found.meaning
         if self.families and (len(self.families) > (family in self.families) or action in ("other", "none")):
             return None
         if action == "append" and (self.families or not timestamp):
@@ -199,8 +200,8 @@ cdef class KeyConflicts:
         is_concurrent = self.deadline_set in (self.overwritten, self.expiry_set)
         is_gone = (is_concurrent and 0 < self.deadline <= now_ms) or 0 < deadline <= now_ms
         self.note_life(timestamp, write)
-        if 0 < write[5] <= now_ms:
-            again = replayed(survivors_of(self.writes, write[5]))
+        if 0 < write[DEADLINE] <= now_ms:
+            again = replayed(survivors_of(self.writes, write[DEADLINE]))
             return None if again is None else [write, *again]
         return None if is_gone else [write]  # a renewal brings the key back
 
@@ -208,7 +209,7 @@ cdef class KeyConflicts:
         """An overwrite, and on top of it the concurrent writes that are later."""
         later = later_than(self.writes, timestamp)
         changes = [one for one in later if changes_expiry(one[1])]
-        deadline = changes[-1][1][5] if changes else write[5]
+        deadline = changes[-1][1][5] if changes else write[DEADLINE]
         first = [write]
         if 0 < deadline <= now_ms:
             first, later = [write, *(replayed(changes[-1:]) or ())], survivors_of(later, deadline)
@@ -242,7 +243,7 @@ cdef class KeyConflicts:
         kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
         if is_set or not added or any(one[0] == CREATE and when <= timestamp for when, one in added):
             return kept
-        removal = REPLAY, write[1], write[2], request(b"HDEL", found.head[1], field), b"", 0
+        removal = REPLAY, write[DATABASE], write[KEYS], request(b"HDEL", found.head[1], field), b"", 0
         return [removal, *kept, *(replayed(added) or ())]
 
     cdef list removed(self, tuple write, Parsed found):
@@ -269,7 +270,7 @@ cdef class KeyConflicts:
                 again += (self.added[field] and replayed(self.added[field])) or ()
         if not kept:
             return []
-        merged = MODIFY, write[1], write[2], request_of(found.head + kept), b"", write[5]
+        merged = MODIFY, write[DATABASE], write[KEYS], request_of(found.head + kept), b"", write[DEADLINE]
         may_find_nothing = self.last != NEVER and found.name in (b"hdel", b"zrem")
         return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 
@@ -293,7 +294,7 @@ def by_key(tuple write):
 
 cdef tuple stream_id_of(tuple write):
     """The place of the id among the words of an XADD, and its milliseconds."""
-    words = words_in(write[3])
+    words = words_in(write[COMMAND])
     ids = (at for at in range(2, len(words)) if STREAM_ID.fullmatch(words[at]))
     at = next(at for at in ids if at == 2 or words[at - 1].lower() not in BOUNDS)
     return at, int(words[at].partition(b"-")[0])
@@ -302,40 +303,40 @@ cdef tuple stream_id_of(tuple write):
 cdef tuple with_new_id(tuple write, highest_ms):
     """XADD refuses an id that is not above the stream's last one. The new id is as low as possible, because with the
     current time the sender's next entries would be refused too."""
-    words, (at, own_ms) = words_in(write[3]), stream_id_of(write)
+    words, (at, own_ms) = words_in(write[COMMAND]), stream_id_of(write)
     new = b"*" if highest_ms is None else b"%d-*" % max(own_ms, highest_ms)
-    return MODIFY, write[1], write[2], request(*words[:at], new, *words[at + 1:]), b"", 0
+    return MODIFY, write[DATABASE], write[KEYS], request(*words[:at], new, *words[at + 1:]), b"", 0
 
 
 cdef bint changes_expiry(tuple write) except -1:
     """Whether it changes only the deadline. This is asked of every write, so it parses none."""
-    cdef bytes command = write[3]
-    if write[0] != MODIFY:
+    cdef bytes command = write[COMMAND]
+    if write[KIND] != MODIFY:
         return False
-    return write[5] > 0 or (command.startswith(b"*2\r\n$7") and command[:17].lower() == PERSIST)
+    return write[DEADLINE] > 0 or (command.startswith(b"*2\r\n$7") and command[:17].lower() == PERSIST)
 
 
 cdef list survivors_of(list writes, deadline):
     """The writes from the first one that has created the key again after that deadline."""
     late = later_than(writes, deadline * 1000 - 1)
-    births = (at for at, (_, write) in enumerate(late) if write[5] == NEW_KEY or write[0] == CREATE)
+    births = (at for at, (_, write) in enumerate(late) if write[DEADLINE] == NEW_KEY or write[KIND] == CREATE)
     return [one for one in late[next(births, len(late)):] if not changes_expiry(one[1])]
 
 
 cdef tuple without_deadline(tuple overwrite):
     """The same SET or RESTORE without its deadline."""
-    if not overwrite[5]:
+    if not overwrite[DEADLINE]:
         return overwrite
-    name, key, *rest = words_in(overwrite[3])
+    name, key, *rest = words_in(overwrite[COMMAND])
     command = request(name, key, rest[0]) if name.lower() == b"set" else request(name, key, 0, *rest[1:])
-    return OVERWRITE, overwrite[1], overwrite[2], command, b"", 0
+    return OVERWRITE, overwrite[DATABASE], overwrite[KEYS], command, b"", 0
 
 
 cdef tuple as_conditional(tuple write):
     """The SET NX or HSETNX that a CREATE is the effect of."""
-    name, *arguments = words_in(write[3])
+    name, *arguments = words_in(write[COMMAND])
     command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(name, *arguments, b"NX")
-    return CREATE, write[1], write[2], command, b"", write[5]
+    return CREATE, write[DATABASE], write[KEYS], command, b"", write[DEADLINE]
 
 
 cdef insert_timed(list writes, int64_t timestamp, tuple write):
@@ -354,10 +355,10 @@ cdef list replayed(list writes):
     assigned = {}
     placed = []
     for at, (_, write) in enumerate(writes):
-        if not write[3]:
+        if not write[COMMAND]:
             return None
-        found, place, commands = PARSER.parsed(write), at, [write[3]]
-        if write[0] == CREATE:
+        found, place, commands = PARSER.parsed(write), at, [write[COMMAND]]
+        if write[KIND] == CREATE:
             place, commands = assigned.get(found.fields[0], -1), [as_conditional(write)[3]]
         elif found.meaning.action == "assign":
             assigned |= dict.fromkeys(found.fields, at)
@@ -365,5 +366,6 @@ cdef list replayed(list writes):
             commands = [with_new_id(write, None)[3]]
         elif found.meaning.action == "pop":
             commands = [request(b"LREM", found.head[1], 1, element) for element in removed_elements(write, found)]
-        placed += [(place, (REPLAY, write[1], write[2], command, b"", max(write[5], 0))) for command in commands]
+        for command in commands:
+            placed.append((place, (REPLAY, write[DATABASE], write[KEYS], command, b"", max(write[DEADLINE], 0))))
     return [write for _, write in sorted(placed, key=FIRST)]

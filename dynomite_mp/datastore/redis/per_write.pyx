@@ -62,13 +62,13 @@ cdef int form_of(row) except -1:
 cdef int KIND_OVERWRITE = OVERWRITE, KIND_MODIFY = MODIFY
 cdef Slice NOTHING = slice_of(b"")
 cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"]
-cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], UNIT_ID = COMMAND_IDS["dyno:unit"], XADD_ID = COMMAND_IDS["xadd"]
+cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], TRANSACTION_ID = COMMAND_IDS["dyno:unit"], XADD_ID = COMMAND_IDS["xadd"]
 cdef list BY_ID = [None, *COMMANDS]
 cdef bytes JOINS = bytes([
     row is not None and row.key_spec != "none" and row.routing == "normal" and row.resp3_shape != "script"
     and ":" not in row.name and (row.access == "read" or row.replicate != "none") for row in BY_ID])
 cdef bytes SIMPLE = bytes([JOINS[at] and row.key_spec == "1:1:1" for at, row in enumerate(BY_ID)])
-cdef bytes ORDERED_HEAD = transactions.unit([], transactions.READ, [b""], transactions.ORDERED).rpartition(b"$")[0]
+cdef bytes ORDERED_HEAD = transactions.wrap([], transactions.READ, [b""], transactions.ORDERED).rpartition(b"$")[0]
 cdef bytes FORMS = bytes([form_of(row) for row in BY_ID])
 
 
@@ -176,7 +176,7 @@ cdef bint joins(Slice command) except -1:
     cdef uint32_t found = id_of(&command)
     if found == EVAL_ID:
         return command.n <= JOINED_SCRIPT_BYTES_MOST
-    if found == UNIT_ID:
+    if found == TRANSACTION_ID:
         return (command.n <= JOINED_BYTES_MOST and framed(command, &scan) and scan.argc > 2
                 and arg_integer(command.p, &scan.args[1], &keys) and nth_arg(command.p, &scan, 2 + keys, &how)
                 and (arg_is(command.p, &how, b"plain") or arg_is(command.p, &how, b"read")))
@@ -193,7 +193,7 @@ def in_order(bytes read, bint names_keys=False):
     """Return a request for this read that travels among writes. A leader of an earlier release understands it too."""
     cdef ByteBuffer room
     if names_keys or memchr(<char*>read, MARK, len(read)) != NULL:
-        return transactions.unit(frame_keys(read).keys, transactions.READ, [unaddressed(read)[1]], transactions.ORDERED)
+        return transactions.wrap(frame_keys(read).keys, transactions.READ, [unaddressed(read)[1]], transactions.ORDERED)
     room = ByteBuffer()
     if put_bulk(&room.buf, read, len(read)) < 0:
         raise MemoryError
@@ -331,4 +331,4 @@ cdef class Run:
 cdef inline bint overwrites(const CommandRow* row, const char* p, const RequestScan* scan) noexcept:
     """Whether a write with an absolute expiry ends the same whatever its keys hold."""
     return row.conflict == CONFLICT_OVERWRITE and (
-        row.lead_words == NULL or scan.argc == 3 or (scan.argc == 5 and arg_is(p, &scan.args[3], b"pxat")))
+        row.leader_words == NULL or scan.argc == 3 or (scan.argc == 5 and arg_is(p, &scan.args[3], b"pxat")))

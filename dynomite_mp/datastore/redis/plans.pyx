@@ -234,7 +234,7 @@ cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
             if not plan.rules:                      # the executor sends it by its text or by its name
                 script.noted = noted
                 continue
-            words = script_notes.noting_wary(words, noted) if is_limited else [b"EVAL", noted, *words[2:]]
+            words = script_notes.noting_checked(words, noted) if is_limited else [b"EVAL", noted, *words[2:]]
             plan.is_unjournalled |= is_limited  # its user may not write the position
         elif command == b"evalsha":
             words = [b"EVALSHA", NO_NAME, *words[2:]]

@@ -13,7 +13,7 @@ import hashlib
 from collections import OrderedDict
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import MODIFY, Write
+from dynomite_mp.protocol.log.entries import COMMAND, MODIFY, Write
 from dynomite_mp.protocol.redis.blocking import NOTHING, stream_options
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, text_of
@@ -109,7 +109,7 @@ def _after_options(words: Words, at: int = 2) -> int:
 
 def _timed(write: Write, now_ms: int) -> Write:
     """Give an XCLAIM the leader's delivery time. The last of the options IDLE and TIME counts."""
-    words = words_in(write[3])
+    words = words_in(write[COMMAND])
     if words[0].lower() != b"xclaim":
         return write
     time_ms = now_ms

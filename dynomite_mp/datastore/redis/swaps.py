@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from dynomite_mp.datastore.redis.steps import split_name
-from dynomite_mp.protocol.log.entries import RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, KEYS, RESERVED, Write
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -19,13 +19,13 @@ SWAP: Final = re.compile(rb"\*3\r\n\$6\r\nswapdb\r\n", re.IGNORECASE)
 
 def swapped_by(write: Write) -> tuple[int, ...]:
     """Return the two databases of a SWAPDB, and nothing for any other write."""
-    return () if write[2] or not SWAP.match(write[3]) else tuple(map(int, words_in(write[3])[1:]))
+    return () if write[KEYS] or not SWAP.match(write[COMMAND]) else tuple(map(int, words_in(write[COMMAND])[1:]))
 
 
 def emptied_by(write: Write) -> Collection[int]:
     """See Datastore.emptied_by."""
-    flushed = {b"flushdb": (write[1],), b"flushall": range(DATABASES_MOST)}
-    return flushed.get(words_in(write[3])[0].lower()) or swapped_by(write)
+    flushed = {b"flushdb": (write[DATABASE],), b"flushall": range(DATABASES_MOST)}
+    return flushed.get(words_in(write[COMMAND])[0].lower()) or swapped_by(write)
 
 
 def in_others(names: Iterable[bytes], databases: Collection[int]) -> list[bytes]:

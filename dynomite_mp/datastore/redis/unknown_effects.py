@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Sequence
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis import key_conflicts  # not by name: the compiled executor imports this module
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
 
 
 def written_by(write: Write) -> list[bytes]:
-    return [key for part in key_conflicts.by_key(write) for key in part[2]]
+    return [key for part in key_conflicts.by_key(write) for key in part[KEYS]]
 
 
 def with_values(
@@ -40,17 +40,18 @@ def with_values(
     swapped = sorted({database for _, pair in swaps for database in pair})
     for at, writes in enumerate(operations):
         for write in writes:
-            moved = in_others(write[2], swapped) if swapped else ()
-            if write[0] == CANCELLED or (write[0] != RELOAD and not moved and last.keys().isdisjoint(write[2])):
+            moved = in_others(write[KEYS], swapped) if swapped else ()
+            is_known = write[KIND] != RELOAD and not moved and last.keys().isdisjoint(write[KEYS])
+            if is_known or write[KIND] == CANCELLED:
                 kept[at].append(write)
                 continue
             if moved:
-                last |= dict.fromkeys((*write[2], *moved), max(at, swaps[-1][0]))
+                last |= dict.fromkeys((*write[KEYS], *moved), max(at, swaps[-1][0]))
             else:
                 last |= dict.fromkeys(written_by(write), at)
-            if are_merged[at] and write[0] not in (RELOAD, EXPECT):
+            if are_merged[at] and write[KIND] not in (RELOAD, EXPECT):
                 kept[at].append(write)
     for write in (yield from values(list(last), False, now_ms)):
-        at = last[write[2][0]]
+        at = last[write[KEYS][0]]
         kept[at].append((REPLAY, *write[1:]) if are_merged[at] else write)
     return kept

@@ -12,7 +12,17 @@ from typing import TYPE_CHECKING, Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
-from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, Write
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
+    COMMAND,
+    DATABASE,
+    EXPECT,
+    EXPECTED,
+    KEYS,
+    KIND,
+    NO_DEADLINE,
+    Write,
+)
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
@@ -115,21 +125,22 @@ class Watches:
     def note_writes(self, writes: Sequence[Write]) -> None:
         """Mark the watches of the keys that Redis would report as changed."""
         for write in writes:
-            if write[2] and self.by_key.keys().isdisjoint(write[2]):
+            if write[KEYS] and self.by_key.keys().isdisjoint(write[KEYS]):
                 continue
-            if write[0] in (EXPECT, CANCELLED):
+            if write[KIND] in (EXPECT, CANCELLED):
                 continue
             name = _name_of(write)
             is_unchanged = UNCHANGED_IF.get(name)
-            words = [word.lower() for word in words_in(write[3])] if is_unchanged else []
-            keys: Iterable[bytes] = write[2][WRITTEN_KEYS.get(name, slice(None))]
+            words = [word.lower() for word in words_in(write[COMMAND])] if is_unchanged else []
+            keys: Iterable[bytes] = write[KEYS][WRITTEN_KEYS.get(name, slice(None))]
             if name == b"flushdb":
-                keys = [key for key in self.by_key if unaddressed(request(b"PTTL", key))[0] == write[1]]
-            elif not write[2]:  # it may change any key
+                keys = [key for key in self.by_key if unaddressed(request(b"PTTL", key))[0] == write[DATABASE]]
+            elif not write[KEYS]:  # it may change any key
                 keys = self.by_key
             for key in keys:
                 for watch in self.by_key.get(key, ()):
-                    watch.has_changed |= not (is_unchanged and is_unchanged(words, write[4], key in watch.existing))
+                    is_same = is_unchanged and is_unchanged(words, write[EXPECTED], key in watch.existing)
+                    watch.has_changed |= not is_same
 
     def forget_old(self, now_ms: int) -> None:
         while self._watches and next(iter(self._watches.values())).since_ms < now_ms - WATCH_MS:
@@ -142,7 +153,7 @@ def _options(words: list[bytes]) -> Iterable[bytes]:
 
 
 def _name_of(write: Write) -> bytes:
-    return write[3][:64].split(b"\r\n")[2].lower() if write[3] else b""
+    return write[COMMAND][:64].split(b"\r\n")[2].lower() if write[COMMAND] else b""
 
 
 def watched_keys(database: int, requests: Sequence[bytes]) -> list[bytes]:

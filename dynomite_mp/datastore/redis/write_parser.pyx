@@ -8,7 +8,7 @@ cimport cython
 from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.protocol.log.slices cimport slice_of
 
-from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, KIND, MODIFY, OVERWRITE
 from dynomite_mp.datastore.redis.per_write import BY_ID, framed
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -47,7 +47,7 @@ cdef class WriteParser:
 
     cpdef Parsed parsed(self, tuple write):
         """A write with several keys has no meaning."""
-        cdef bytes command = write[3] if len(write[2]) == 1 else b""
+        cdef bytes command = write[COMMAND] if len(write[KEYS]) == 1 else b""
         cdef Parsed found
         if command is self.command:
             return self.last
@@ -58,20 +58,20 @@ cdef class WriteParser:
 
     def kind(self, tuple write):
         """See Conflicts.kind."""
-        return "overwrite" if write[0] == OVERWRITE else self.form_of(write)[3]
+        return "overwrite" if write[KIND] == OVERWRITE else self.form_of(write)[3]
 
     def label(self, tuple write):
         """See Conflicts.label."""
-        if write[0] != MODIFY:
-            return "overwrite" if write[0] == OVERWRITE else ""
+        if write[KIND] != MODIFY:
+            return "overwrite" if write[KIND] == OVERWRITE else ""
         cdef tuple form = self.form_of(write)
         return self.parsed(write).label if form[5] or form is self.zadd or form is self.geoadd else form[4]
 
     cdef tuple form_of(self, tuple write):
         """Reads only the command's name, which costs much less than to divide it."""
-        cdef bytes command = write[3]
+        cdef bytes command = write[COMMAND]
         cdef RequestScan scan
-        return self.by_id[framed(slice_of(command), &scan)] if len(command) and len(write[2]) == 1 else self.other
+        return self.by_id[framed(slice_of(command), &scan)] if len(command) and len(write[KEYS]) == 1 else self.other
 
     cdef Parsed divided(self, list words):
         cdef Parsed found = Parsed.__new__(Parsed)

@@ -20,7 +20,7 @@ from dynomite_mp.datastore.redis.per_write import add_blind, in_order, joining, 
 from dynomite_mp.datastore.redis.split_reads import split_by_key
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
-from dynomite_mp.protocol.log.entries import CREATE, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KEYS, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.protocol import max_value_bytes
 from dynomite_mp.protocol.redis import blocking, fragment, group_claims
@@ -306,6 +306,6 @@ class RedisCommands:
 
     def answer(self, command: bytes, write: Write, protocol: int, now_ms: int) -> bytes | None:
         words = words_in(command)
-        if len(words) != 2 or words[0].lower() != b"get" or words[1] != write[2][0]:
+        if len(words) != 2 or words[0].lower() != b"get" or words[1] != write[KEYS][0]:
             return None
-        return encode_reply(None if 0 < write[5] <= now_ms else words_in(write[3])[2], protocol)
+        return encode_reply(None if 0 < write[DEADLINE] <= now_ms else words_in(write[COMMAND])[2], protocol)

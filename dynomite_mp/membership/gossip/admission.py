@@ -18,7 +18,7 @@ from typing import Any
 
 from dynomite_mp.membership.gossip.packets import Kind, Packet, address_hash
 from dynomite_mp.membership.gossip.post import Happened, Post
-from dynomite_mp.membership.gossip.record import Address, BadNews, Liveness, decode
+from dynomite_mp.membership.gossip.record import Address, BadUpdate, Liveness, decode
 from dynomite_mp.membership.gossip.view import MEMBERS_LIMIT, View
 
 ANSWERS_LIMIT = 32
@@ -93,19 +93,19 @@ class Admission:
     def _check(self, answer: Answer, sender: int, raw: Any) -> bool:
         """Note one record of an answer. Return False if it is malformed, or conflicts with a live member."""
         try:
-            news = decode(raw)
-        except BadNews:
+            update = decode(raw)
+        except BadUpdate:
             self._post.figures.bad_packets += 1
             return False
-        if news.profile is None or news.liveness > Liveness.SUSPECT:
+        if update.profile is None or update.liveness > Liveness.SUSPECT:
             return True
-        answer.has_sender |= news.node_id == sender
-        for member in self._view.holders(news.node_id, news.profile.place):
-            if member.address != news.profile.address:
+        answer.has_sender |= update.node_id == sender
+        for member in self._view.holders(update.node_id, update.profile.place):
+            if member.address != update.profile.address:
                 host, port = member.address
-                self._report(member.node_id, news.profile.address, f"{host}:{port} has the same id or tokens")
+                self._report(member.node_id, update.profile.address, f"{host}:{port} has the same id or tokens")
                 return False
-            answer.shares_member |= member.node_id == news.node_id
+            answer.shares_member |= member.node_id == update.node_id
         return True
 
     def _report(self, node_id: int, address: Address, why: str) -> None:

@@ -89,14 +89,14 @@ class Exchanger:
         self._answers_left -= 1
         number, low, high, entries, *_ = packet.body
         lacking, wanted = self._view.compare(low, high, entries)
-        groups = batches(news.encode() for news in lacking)
+        groups = batches(update.encode() for update in lacking)
         for place, group in enumerate(groups):
             self._post.send_records(source, (number, place, len(groups), [] if place else wanted), group)
 
     def on_records(self, source: Address, packet: Packet) -> None:
         number, place, count, wanted, *_ = packet.body
         if wanted:
-            for group in batches(news.encode() for news in self._view.full_news(wanted)):
+            for group in batches(update.encode() for update in self._view.full_update(wanted)):
                 if group:
                     self._post.send_records(source, (0, 0, 1, []), group)
         if not self._own.joined:

@@ -101,12 +101,12 @@ class Guests:
             guest = Guest(record.dc, record.rack, (record.token,), record.address, self._own_port)
             if not self._add(guest):
                 return False
-            is_news = True
+            is_update = True
         elif record.timestamp_s <= guest.timestamp_s:
             return False
         else:
-            is_news = guest.host != record.address
-        if is_news or guest.is_silent or guest.state is not record.state:
+            is_update = guest.host != record.address
+        if is_update or guest.is_silent or guest.state is not record.state:
             self.version += 1
         guest.is_silent = False
         guest.host = record.address
@@ -114,7 +114,7 @@ class Guests:
         guest.heard_ms = now_ms
         guest.state = record.state
         guest.is_c = guest.is_c or by_c
-        return is_news
+        return is_update
 
     def take_link(self, address: Address, up: bool, is_c: bool | None = None) -> bool:
         """A link of an io worker came up or went down; True if that changes what is shown of a guest."""

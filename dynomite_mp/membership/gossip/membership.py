@@ -34,8 +34,8 @@ from dynomite_mp.membership.gossip.own_record import Identity, OwnRecord
 from dynomite_mp.membership.gossip.packets import BadMac, Kind, Packet, Writer, decode_any
 from dynomite_mp.membership.gossip.post import Figures, Happened, Outputs, Post
 from dynomite_mp.membership.gossip.probe import NEVER_MS, Prober
-from dynomite_mp.membership.gossip.record import Address, BadNews, Liveness, Member, News, Profile
-from dynomite_mp.membership.gossip.record import decode as decode_news
+from dynomite_mp.membership.gossip.record import Address, BadUpdate, Liveness, Member, Profile, Update
+from dynomite_mp.membership.gossip.record import decode as decode_update
 from dynomite_mp.membership.gossip.snapshot import NodeRow
 from dynomite_mp.membership.gossip.view import Outcome, View
 
@@ -116,7 +116,7 @@ class Membership:
             figures.bad_signatures += 1
             self.stranger = source
             return self._finish()
-        except BadNews:
+        except BadUpdate:
             figures.bad_packets += 1
             return self._finish()
         is_own = packet.sender == self.own.node_id and source == self.own.member.address  # a seed may be this node
@@ -194,7 +194,7 @@ class Membership:
         was_announced = self.own.announced
         self.own.leave(for_good=for_good)
         if was_announced:
-            farewell = [self.own.member.news().encode()]
+            farewell = [self.own.member.update().encode()]
             for member in self.view.present():
                 self._post.send(member.address, Kind.RUMOURS, (), member, farewell)
         return self._finish()
@@ -355,16 +355,16 @@ class Membership:
         if self._is_old(raw):
             return
         try:
-            news = decode_news(raw)
-        except BadNews:
+            update = decode_update(raw)
+        except BadUpdate:
             self._post.figures.bad_packets += 1
             return
-        if news.node_id == self.own.node_id:
-            self.own.hear(news, self.prober.health)
-        elif news.liveness is Liveness.SUSPECT:
-            self._hear_suspicion(news)
+        if update.node_id == self.own.node_id:
+            self.own.hear(update, self.prober.health)
+        elif update.liveness is Liveness.SUSPECT:
+            self._hear_suspicion(update)
         else:
-            self._take(news, from_exchange=from_exchange)
+            self._take(update, from_exchange=from_exchange)
 
     def _is_old(self, raw: Any) -> bool:
         """Whether a rumour is known already: most are, so this looks before anything is decoded."""
@@ -384,25 +384,25 @@ class Membership:
         except (TypeError, IndexError, KeyError):
             return False
 
-    def _take(self, news: News, *, from_exchange: bool = False) -> None:
+    def _take(self, update: Update, *, from_exchange: bool = False) -> None:
         """Apply an update about another member, and pass it on."""
-        known = self.view.members.get(news.node_id)
-        profile = news.profile or (known.profile if known else None)
-        if profile and profile.place == self.own.member.profile.place and not self.own.hear_rival(news, profile):
+        known = self.view.members.get(update.node_id)
+        profile = update.profile or (known.profile if known else None)
+        if profile and profile.place == self.own.member.profile.place and not self.own.hear_rival(update, profile):
             return
         before = (known.liveness, known.profile) if known else None
-        outcome = self.view.apply(news, self._now_ms)
+        outcome = self.view.apply(update, self._now_ms)
         if outcome not in (Outcome.ADDED, Outcome.CHANGED):
             return
-        member = self.view.members[news.node_id]
-        if news.liveness is not Liveness.SUSPECT:
+        member = self.view.members[update.node_id]
+        if update.liveness is not Liveness.SUSPECT:
             member.suspicion = None
-            self._suspects.discard(news.node_id)
+            self._suspects.discard(update.node_id)
         if member.is_present and (before is None or before[0] >= Liveness.DOWN):
-            self.prober.welcome(news.node_id)
+            self.prober.welcome(update.node_id)
         # A node that is still fetching everything has nothing new to tell.
         if not from_exchange or self.own.joined:
-            self._post.rumours.put(news)
+            self._post.rumours.put(update)
         self._report(member, before)
         self._settle_places()
 
@@ -435,22 +435,22 @@ class Membership:
         """Suspect a member that has failed a probe from this node."""
         member = self.view.members.get(node_id)
         if member is not None and member.is_present:
-            self._hear_suspicion(replace(member.news(by=self.own.node_id), liveness=Liveness.SUSPECT))
+            self._hear_suspicion(replace(member.update(by=self.own.node_id), liveness=Liveness.SUSPECT))
 
-    def _hear_suspicion(self, news: News) -> None:
-        member = self.view.members.get(news.node_id)
-        if member is None or not news.by or (news.boot, news.incarnation) < (member.boot, member.incarnation):
+    def _hear_suspicion(self, update: Update) -> None:
+        member = self.view.members.get(update.node_id)
+        if member is None or not update.by or (update.boot, update.incarnation) < (member.boot, member.incarnation):
             return
-        if member.suspicion is not None and news.rank == member.rank:
-            if member.suspicion.confirm(news.by):
-                self._post.rumours.put(news)
-        elif news.rank > member.rank and self.view.apply(news, self._now_ms) is Outcome.CHANGED:
+        if member.suspicion is not None and update.rank == member.rank:
+            if member.suspicion.confirm(update.by):
+                self._post.rumours.put(update)
+        elif update.rank > member.rank and self.view.apply(update, self._now_ms) is Outcome.CHANGED:
             living = len(self.view.present()) + 1
-            member.suspicion = Suspicion(self._timings, self._now_ms, living, news.by)
-            self._suspects.add(news.node_id)
-            self._post.rumours.put(news)
+            member.suspicion = Suspicion(self._timings, self._now_ms, living, update.by)
+            self._suspects.add(update.node_id)
+            self._post.rumours.put(update)
             self._post.figures.suspicions += 1
-            self._post.event(Happened.SUSPECTED, member, f"by {news.by:x}")
+            self._post.event(Happened.SUSPECTED, member, f"by {update.by:x}")
 
     def _end_suspicions(self) -> None:
         for node_id in list(self._suspects):
@@ -466,7 +466,7 @@ class Membership:
                     self._declare(member, Liveness.DOWN)
 
     def _declare(self, member: Member, liveness: Liveness) -> None:
-        self._take(replace(member.news(), liveness=liveness))
+        self._take(replace(member.update(), liveness=liveness))
         # If the member is alive after all, it is the first to learn of this.
         self._post.send(member.address, Kind.RUMOURS, (), member)
 

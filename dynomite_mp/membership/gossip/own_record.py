@@ -27,7 +27,7 @@ from dataclasses import dataclass, replace
 from dynomite_mp.enums import NodeState
 from dynomite_mp.membership.gossip.failure import LocalHealth, Timings
 from dynomite_mp.membership.gossip.post import Happened, Post
-from dynomite_mp.membership.gossip.record import Address, Liveness, Member, News, Profile, tokens_text
+from dynomite_mp.membership.gossip.record import Address, Liveness, Member, Profile, Update, tokens_text
 from dynomite_mp.membership.gossip.view import View
 
 ASKED_CLAIM = 1
@@ -50,10 +50,10 @@ class OwnRecord:
     """What this node says of itself."""
 
     def __init__(self, identity: Identity, view: View, post: Post, timings: Timings, now_ms: int) -> None:
-        news = News(
+        update = Update(
             identity.node_id, identity.boot, identity.incarnation, Liveness.ALIVE, identity.state, identity.incarnation
         )
-        self.member = Member(news, identity.profile, now_ms)
+        self.member = Member(update, identity.profile, now_ms)
         self.joined = False
         self.leaving = False
         self.rival = 0
@@ -123,7 +123,7 @@ class OwnRecord:
         self._view.version += 1
         if self.announced:
             self._view.set_own(member)
-            self._post.rumours.put(member.news(full=full))
+            self._post.rumours.put(member.update(full=full))
 
     def set_state(self, state: NodeState) -> None:
         if state is not self.member.state:
@@ -162,35 +162,35 @@ class OwnRecord:
         self.member.liveness = Liveness.LEFT if for_good else Liveness.DOWN
         if self.announced:
             self._view.set_own(self.member)
-            self._post.rumours.put(self.member.news())
+            self._post.rumours.put(self.member.update())
 
     # -- what others say of this node ----------------------------------------------------------------------------------
 
-    def hear(self, news: News, health: LocalHealth) -> None:
+    def hear(self, update: Update, health: LocalHealth) -> None:
         """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
         """
         member = self.member
-        prevails = self._prevails(news)
-        if news.profile is not None and news.profile.place == member.profile.place:
-            self._keep_claim(news.profile.claim)
+        prevails = self._prevails(update)
+        if update.profile is not None and update.profile.place == member.profile.place:
+            self._keep_claim(update.profile.claim)
         if self.leaving:
             return
-        alive = news.liveness <= Liveness.SUSPECT
+        alive = update.liveness <= Liveness.SUSPECT
         if alive and prevails:
             # This may be this node's own record from before it moved. If so, it will soon be declared down.
-            self._meet_twin(news)
+            self._meet_twin(update)
             return
         if not alive:
             self.twin = False
-        if news.rank <= member.rank:
+        if update.rank <= member.rank:
             self._announce()
             return
-        if news.boot > member.boot:
+        if update.boot > member.boot:
             # Only this node raises its boot number, so it has lost the record of an earlier start.
-            self._post.event(Happened.BOOT_BEHIND, member, f"the others know boot {news.boot}")
-            member.boot = news.boot
-        member.incarnation = news.incarnation
-        accused = news.liveness is not Liveness.ALIVE
+            self._post.event(Happened.BOOT_BEHIND, member, f"the others know boot {update.boot}")
+            member.boot = update.boot
+        member.incarnation = update.incarnation
+        accused = update.liveness is not Liveness.ALIVE
         if not self.announced:
             self._announce()
             return
@@ -198,14 +198,14 @@ class OwnRecord:
         if accused:
             health.adjust(+1)
             self._post.figures.refutations += 1
-            self._post.event(Happened.REFUTED, member, f"{news.liveness.name.lower()} by {news.by:x}")
+            self._post.event(Happened.REFUTED, member, f"{update.liveness.name.lower()} by {update.by:x}")
 
-    def _prevails(self, news: News) -> bool:
+    def _prevails(self, update: Update) -> bool:
         """Whether a record with this node's id names another address, and takes precedence over this node's own."""
-        own, other = self.member.profile, news.profile
+        own, other = self.member.profile, update.profile
         if other is None or other.address == own.address:
             return False
-        return news.rank > self.member.rank or own.claim < ASKED_CLAIM <= other.claim or not self.announced
+        return update.rank > self.member.rank or own.claim < ASKED_CLAIM <= other.claim or not self.announced
 
     def _keep_claim(self, claim: int) -> None:
         """Raise the claim to at least this value, because an earlier run had it or because no node objects."""
@@ -214,33 +214,33 @@ class OwnRecord:
             if self.announced:
                 self._change(full=True)
 
-    def _meet_twin(self, news: News) -> None:
-        assert news.profile is not None
+    def _meet_twin(self, update: Update) -> None:
+        assert update.profile is not None
         if not self.twin:
             self.twin = True
-            self._withdraw(news.profile.address, news.node_id)
-            host, port = news.profile.address
+            self._withdraw(update.profile.address, update.node_id)
+            host, port = update.profile.address
             self._post.event(Happened.TWIN, self.member, f"{host}:{port} has this node's id")
 
     # -- who has this node's place -------------------------------------------------------------------------------------
 
-    def hear_rival(self, news: News, profile: Profile) -> bool:
+    def hear_rival(self, update: Update, profile: Profile) -> bool:
         """Handle an update about another node with this node's place. Return True if the view should store it."""
         own = self.member.profile
-        wins = (profile.claim, news.node_id) > (own.claim, self.node_id)
-        if self._frees_place(news.liveness) or profile.address == own.address:
+        wins = (profile.claim, update.node_id) > (own.claim, self.node_id)
+        if self._frees_place(update.liveness) or profile.address == own.address:
             if wins or not self.announced:
-                self._take_place(news.node_id, profile.claim)
+                self._take_place(update.node_id, profile.claim)
             return False
         if self.announced and not wins:
             return False
-        if self.rival != news.node_id:
-            self.rival = news.node_id
+        if self.rival != update.node_id:
+            self.rival = update.node_id
             lost = self.announced
-            self._withdraw(profile.address, news.node_id)
+            self._withdraw(profile.address, update.node_id)
             self._post.event_at(
                 Happened.PLACE_LOST if lost else Happened.PLACE_TAKEN,
-                news.node_id, profile.address, f"{own.dc}/{own.rack} token {tokens_text(own.tokens)}",
+                update.node_id, profile.address, f"{own.dc}/{own.rack} token {tokens_text(own.tokens)}",
             )  # fmt: skip
         return True
 

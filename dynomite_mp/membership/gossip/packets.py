@@ -3,7 +3,7 @@
     "DG" version flags [HMAC-SHA256] msgpack [kind, sender, fingerprint, stamp, body, rumours, address, changes]
 
 `sender` is a node id, `fingerprint` sums up its view of the cluster (view.py), `stamp` is its hybrid
-clock. The body depends on the kind; rumours ride on every kind: each is either News as a list
+clock. The body depends on the kind; rumours ride on every kind: each is either Update as a list
 (record.py) or a record of Netflix Dynomite's gossip text as a string. Later versions may append to every list.
 `address` is a hash of the address that the sender announces, or 0 while it is not announced (admission.py).
 `changes` counts how often its data_dir has been started at another address.
@@ -18,7 +18,7 @@ clock. The body depends on the kind; rumours ride on every kind: each is either 
 
 Not here: what any of it means (membership.py).
 
-Invariants: decode() returns a Packet whose header and body have the right shapes, or raises BadNews, whatever the bytes
+Invariants: decode() returns a Packet with a well-formed header and body, or raises BadUpdate, whatever the bytes
 are; rumours are only known to be a list. With a key, nothing without its HMAC is looked at.
 """
 
@@ -32,7 +32,7 @@ from typing import Any
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.membership.gossip.record import LARGEST_ID, LARGEST_NUMBER, NAME_LIMIT, Address, BadNews, is_id
+from dynomite_mp.membership.gossip.record import LARGEST_ID, LARGEST_NUMBER, NAME_LIMIT, Address, BadUpdate, is_id
 
 MAGIC = b"DG"
 VERSION = 1
@@ -113,7 +113,7 @@ def _mac(key: bytes, content: bytes | memoryview) -> bytes:
 def decode(data: bytes, key: bytes | None = None) -> Packet:
     """The packet in a datagram."""
     if len(data) < HEAD_BYTES + 1 or data[:2] != MAGIC or data[2] != VERSION:
-        raise BadNews("not a gossip packet of this version")
+        raise BadUpdate("not a gossip packet of this version")
     start = HEAD_BYTES
     if key is not None:
         start += MAC_BYTES
@@ -124,7 +124,7 @@ def decode(data: bytes, key: bytes | None = None) -> Packet:
     try:
         plain = msgpack.unpackb(memoryview(data)[start:], strict_map_key=False)
     except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as problem:
-        raise BadNews(f"not msgpack: {problem}") from problem
+        raise BadUpdate(f"not msgpack: {problem}") from problem
     return _check(plain)
 
 
@@ -136,23 +136,23 @@ def decode_any(data: bytes, keys: Sequence[bytes | None]) -> Packet:
     return decode(data, keys[-1])
 
 
-class BadMac(BadNews):
+class BadMac(BadUpdate):
     """A packet of another cluster, or a forged one."""
 
 
 def _check(plain: Any) -> Packet:
     if not isinstance(plain, list) or len(plain) < 6:
-        raise BadNews("a packet is a longer list")
+        raise BadUpdate("a packet is a longer list")
     kind, sender, fingerprint, stamp, body, rumours, *tail = plain
     if type(kind) is not int or kind not in _BODIES or not is_id(sender):
-        raise BadNews("a packet has a wrong kind or sender")
+        raise BadUpdate("a packet has a wrong kind or sender")
     if not _is_number(fingerprint, LARGEST_ID) or not _is_number(stamp, LARGEST_ID):
-        raise BadNews("a packet has a wrong fingerprint or stamp")
+        raise BadUpdate("a packet has a wrong fingerprint or stamp")
     if not isinstance(body, list) or not isinstance(rumours, list):
-        raise BadNews("a packet lacks its body or rumours")
+        raise BadUpdate("a packet lacks its body or rumours")
     shape = _BODIES[Kind(kind)]
     if len(body) < len(shape) or not all(fits(value) for fits, value in zip(shape, body, strict=False)):
-        raise BadNews(f"a packet of kind {kind} has a wrong body")
+        raise BadUpdate(f"a packet of kind {kind} has a wrong body")
     origin = tail[:2] if len(tail) >= 2 and all(map(_sequence, tail[:2])) else ()
     return Packet(Kind(kind), sender, fingerprint, stamp, body, rumours, *origin)
 

@@ -117,7 +117,7 @@ class Post:
         """A packet with as many rumours as fit; `about` is the receiver, as far as it is a known member."""
         notice = list(extra)
         if about is not None and about.liveness in _ACCUSED:
-            notice.append(about.news(full=False).encode())
+            notice.append(about.update(full=False).encode())
         room_bytes = PACKET_BYTES - _HEAD_ROOM_BYTES - sum(map(len, notice))
         if len(self.rumours):
             notice += self.rumours.take(room_bytes, self._times_told())

@@ -1,7 +1,7 @@
-"""The record of one member, the updates about it (News), their order, and their encoding.
+"""The record of one member, the updates about it (Update), their order, and their encoding.
 
     Member = who (node_id) + what it says of itself (Profile, state, hints) + what is thought of it (Liveness)
-    News   = one such statement on its way; without a profile when the profile is not what changed
+    Update   = one such statement on its way; without a profile when the profile is not what changed
 
 Updates about one member are totally ordered by (boot, incarnation, liveness): only the member itself raises its boot
 and incarnation, others may only make it SUSPECT, DOWN or LEFT within one. So it does not matter in which order updates
@@ -10,7 +10,7 @@ arrive, nor how often.
 Not here: the table of members and who wins a place (view.py), when to suspect (failure.py).
 
 Invariants: a Profile that exists is valid (names without separators, a host that is not a wildcard, ports and tokens in
-range, tokens sorted and distinct); decode() returns valid News or raises BadNews, whatever the bytes.
+range, tokens sorted and distinct); decode() returns valid Update or raises BadUpdate, whatever the bytes.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,7 +46,7 @@ class Liveness(IntEnum):
     LEFT = 3
 
 
-class BadNews(ValueError):
+class BadUpdate(ValueError):
     """A gossip packet or update is malformed."""
 
 
@@ -115,29 +115,29 @@ class Profile:
     def from_plain(cls, plain: Any) -> "Profile":
         """Decode the result of to_plain. Fields that a later version appends are ignored."""
         if not isinstance(plain, list) or len(plain) < len(_PROFILE_TYPES):
-            raise BadNews("a profile is a longer list")
+            raise BadUpdate("a profile is a longer list")
         for place, kind in enumerate(_PROFILE_TYPES):
             value = plain[place]
             if type(value) is not kind or (isinstance(value, int) and not 0 <= value <= LARGEST_NUMBER):
-                raise BadNews(f"a profile holds {value!r}")
+                raise BadUpdate(f"a profile holds {value!r}")
         dc, rack, tokens, host, port, client_port, stats_port, hash_name, hash_tag, version, claim, *more = plain
         tls_port = more[0] if more and type(more[0]) is int and 0 <= more[0] <= 65535 else 0
         if len(tokens) % TOKEN_BYTES or len(hash_name) > NAME_LIMIT or len(hash_tag) > 2 or len(version) > NAME_LIMIT:
-            raise BadNews("a profile's tokens or names have a wrong length")
+            raise BadUpdate("a profile's tokens or names have a wrong length")
         numbers = tuple(int.from_bytes(tokens[i : i + TOKEN_BYTES], "big") for i in range(0, len(tokens), TOKEN_BYTES))
         try:
             return cls(
                 dc, rack, numbers, host, port, client_port, stats_port, hash_name, hash_tag, version, claim, tls_port
             )
         except TopologyError as problem:
-            raise BadNews(problem.detail) from problem
+            raise BadUpdate(problem.detail) from problem
 
 
 _PROFILE_TYPES = (str, str, bytes, str, int, int, int, str, bytes, str, int)
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class Update:
     """One update about one member. `by` is the id of the member that suspects it, or 0."""
 
     node_id: int
@@ -164,25 +164,25 @@ class News:
         return packed
 
 
-def decode(plain: Any) -> News:
-    """News from an unpacked list; fields that a later version appends are ignored."""
+def decode(plain: Any) -> Update:
+    """Update from an unpacked list; fields that a later version appends are ignored."""
     if not isinstance(plain, list) or len(plain) < 9:
-        raise BadNews("news is a longer list")
+        raise BadUpdate("update is a longer list")
     node_id, boot, incarnation, liveness, state, edition, hints, by, profile, *_ = plain
     for number in (boot, incarnation, liveness, state, edition):
         if type(number) is not int or not 0 <= number <= LARGEST_NUMBER:
-            raise BadNews(f"news holds {number!r} where a number belongs")
+            raise BadUpdate(f"update holds {number!r} where a number belongs")
     if not is_id(node_id) or not (by == 0 or is_id(by)) or edition > incarnation:
-        raise BadNews("news holds a wrong id or edition")
+        raise BadUpdate("update holds a wrong id or edition")
     if not isinstance(hints, dict) or len(hints) > HINTS_LIMIT or not all(map(_is_hint, hints.items())):
-        raise BadNews("news holds wrong hint figures")
+        raise BadUpdate("update holds wrong hint figures")
     try:
-        return News(
+        return Update(
             node_id, boot, incarnation, Liveness(liveness), NodeState(state), edition, hints, by,
             None if profile is None else Profile.from_plain(profile),
         )  # fmt: skip
     except ValueError as problem:
-        raise BadNews(str(problem)) from problem
+        raise BadUpdate(str(problem)) from problem
 
 
 def is_id(value: Any) -> bool:
@@ -201,14 +201,14 @@ class Member:
         "round_trip", "stamp", "state", "suspicion",
     )  # fmt: skip
 
-    def __init__(self, news: News, profile: Profile, now_ms: int) -> None:
-        self.node_id = news.node_id
-        self.boot = news.boot
-        self.incarnation = news.incarnation
-        self.liveness = news.liveness
-        self.state = news.state
-        self.edition = news.edition
-        self.hints = news.hints
+    def __init__(self, update: Update, profile: Profile, now_ms: int) -> None:
+        self.node_id = update.node_id
+        self.boot = update.boot
+        self.incarnation = update.incarnation
+        self.liveness = update.liveness
+        self.state = update.state
+        self.edition = update.edition
+        self.hints = update.hints
         self.profile = profile
         self.suspicion: Suspicion | None = None
         self.round_trip = RoundTrip()
@@ -237,8 +237,8 @@ class Member:
         """The state that others act on."""
         return self.state if self.is_present else NodeState.DOWN
 
-    def news(self, *, full: bool = False, by: int = 0) -> News:
-        return News(
+    def update(self, *, full: bool = False, by: int = 0) -> Update:
+        return Update(
             self.node_id, self.boot, self.incarnation, self.liveness, self.state, self.edition, self.hints, by,
             self.profile if full else None,
         )  # fmt: skip

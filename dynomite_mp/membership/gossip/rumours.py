@@ -10,7 +10,7 @@ suspected member, which has one update per accuser, because accusations add up.
 
 from collections.abc import Hashable
 
-from dynomite_mp.membership.gossip.record import Liveness, News
+from dynomite_mp.membership.gossip.record import Liveness, Update
 
 
 class Rumours:
@@ -24,14 +24,14 @@ class Rumours:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def put(self, news: News) -> None:
+    def put(self, update: Update) -> None:
         """Queue an update about a member."""
-        if news.liveness is Liveness.SUSPECT:
-            self._waiting.pop(news.node_id, None)
-            self._waiting[news.node_id, news.by] = (0, news.encode())
+        if update.liveness is Liveness.SUSPECT:
+            self._waiting.pop(update.node_id, None)
+            self._waiting[update.node_id, update.by] = (0, update.encode())
         else:
-            self.forget(news.node_id)
-            self._waiting[news.node_id] = (0, news.encode())
+            self.forget(update.node_id)
+            self._waiting[update.node_id] = (0, update.encode())
 
     def put_text(self, place: Hashable, encoded: bytes) -> None:
         """Queue a record of Netflix Dynomite's gossip text."""

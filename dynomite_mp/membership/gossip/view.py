@@ -1,6 +1,6 @@
 """The table of members: how updates change it, which of two nodes holds a place, and its fingerprint.
 
-    news --apply()--> nothing | added | changed | unknown
+    update --apply()--> nothing | added | changed | unknown
 
 A place is (datacenter, rack, tokens). When a node is replaced, old and new have one place; the one with the higher
 (claim, node id) holds it and the other is dropped, at every node alike, in whatever order the updates arrive.
@@ -19,7 +19,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from hashlib import blake2b
 
-from dynomite_mp.membership.gossip.record import LARGEST_ID, Liveness, Member, News, Profile
+from dynomite_mp.membership.gossip.record import LARGEST_ID, Liveness, Member, Profile, Update
 
 MEMBERS_LIMIT = 4096
 
@@ -76,47 +76,47 @@ class View:
         found = self.own, self.members.get(node_id), self.members.get(self.places.get(place, 0))
         return [m for m in found if m and m.is_present and (m.node_id == node_id or m.profile.place == place)]
 
-    def apply(self, news: News, now_ms: int) -> Outcome:
+    def apply(self, update: Update, now_ms: int) -> Outcome:
         """Apply an update about another member."""
-        known = self.members.get(news.node_id)
+        known = self.members.get(update.node_id)
         if known is None:
-            return self._add(news, now_ms)
-        if news.rank <= known.rank:
+            return self._add(update, now_ms)
+        if update.rank <= known.rank:
             return Outcome.NOTHING
-        if news.profile is None and (news.boot, news.edition) != (known.boot, known.edition):
+        if update.profile is None and (update.boot, update.edition) != (known.boot, known.edition):
             return Outcome.UNKNOWN
-        profile = news.profile or known.profile
+        profile = update.profile or known.profile
         if profile.place != known.profile.place:
-            if not self._win_place(profile.place, profile.claim, news.node_id):
+            if not self._win_place(profile.place, profile.claim, update.node_id):
                 return Outcome.NOTHING
             del self.places[known.profile.place]
-            self.places[profile.place] = news.node_id
-        self._overwrite(known, news, profile, now_ms)
+            self.places[profile.place] = update.node_id
+        self._overwrite(known, update, profile, now_ms)
         return Outcome.CHANGED
 
-    def _overwrite(self, known: Member, news: News, profile: Profile, now_ms: int) -> None:
+    def _overwrite(self, known: Member, update: Update, profile: Profile, now_ms: int) -> None:
         visible = _visible(known)
         self.fingerprint ^= _hash_of(known)
-        if news.liveness is not known.liveness:
+        if update.liveness is not known.liveness:
             known.changed_ms = now_ms
-            if (news.liveness <= Liveness.SUSPECT) != known.is_present:
+            if (update.liveness <= Liveness.SUSPECT) != known.is_present:
                 self._present = None
-        if news.boot != known.boot:
+        if update.boot != known.boot:
             known.heard_ms = 0
-        known.boot, known.incarnation, known.liveness = news.boot, news.incarnation, news.liveness
-        known.state, known.edition, known.hints, known.profile = news.state, news.edition, news.hints, profile
+        known.boot, known.incarnation, known.liveness = update.boot, update.incarnation, update.liveness
+        known.state, known.edition, known.hints, known.profile = update.state, update.edition, update.hints, profile
         self.fingerprint ^= _hash_of(known)
         self.changed_ms = now_ms
         if visible != _visible(known):
             self.version += 1
 
-    def _add(self, news: News, now_ms: int) -> Outcome:
-        if news.profile is None or len(self.members) >= MEMBERS_LIMIT:
+    def _add(self, update: Update, now_ms: int) -> Outcome:
+        if update.profile is None or len(self.members) >= MEMBERS_LIMIT:
             return Outcome.UNKNOWN
-        if not self._win_place(news.profile.place, news.profile.claim, news.node_id):
+        if not self._win_place(update.profile.place, update.profile.claim, update.node_id):
             return Outcome.NOTHING
-        member = self.members[news.node_id] = Member(news, news.profile, now_ms)
-        self.places[news.profile.place] = news.node_id
+        member = self.members[update.node_id] = Member(update, update.profile, now_ms)
+        self.places[update.profile.place] = update.node_id
         self.fingerprint ^= _hash_of(member)
         self.changed_ms = now_ms
         self.version += 1
@@ -159,7 +159,7 @@ class View:
         """All that is known, as [id, boot, incarnation, liveness], sorted by id."""
         return sorted([m.node_id, m.boot, m.incarnation, _settled(m.liveness)] for m in self._all())
 
-    def compare(self, low: int, high: int, entries: Iterable[Entry]) -> tuple[list[News], list[int]]:
+    def compare(self, low: int, high: int, entries: Iterable[Entry]) -> tuple[list[Update], list[int]]:
         """Compare ids low..high. Return the full records that the peer is missing, and the ids where it is ahead."""
         theirs = {entry[0]: (entry[1], entry[2], entry[3]) for entry in entries}
         lacking, wanted = [], []
@@ -169,15 +169,15 @@ class View:
             rank = member.boot, member.incarnation, int(_settled(member.liveness))
             other = theirs.pop(member.node_id, None)
             if other is None or other < rank:
-                lacking.append(settled_news(member))
+                lacking.append(settled_update(member))
             elif other > rank:
                 wanted.append(member.node_id)
         return lacking, wanted + [node_id for node_id in theirs if low <= node_id <= high]
 
-    def full_news(self, ids: Iterable[int]) -> list[News]:
+    def full_update(self, ids: Iterable[int]) -> list[Update]:
         """Return the full records of those of these members that are known."""
         known = {**self.members, **({self.own.node_id: self.own} if self.own else {})}
-        return [settled_news(known[node_id]) for node_id in ids if node_id in known]
+        return [settled_update(known[node_id]) for node_id in ids if node_id in known]
 
 
 def _hash_of(member: Member) -> int:
@@ -197,10 +197,10 @@ def _settled(liveness: Liveness) -> Liveness:
     return Liveness.ALIVE if liveness is Liveness.SUSPECT else liveness
 
 
-def settled_news(member: Member) -> News:
+def settled_update(member: Member) -> Update:
     """Return a member's full record without suspicion. Accusations travel only as rumours, each with its accuser."""
-    news = member.news(full=True)
-    return news if news.liveness is not Liveness.SUSPECT else replace(news, liveness=Liveness.ALIVE)
+    update = member.update(full=True)
+    return update if update.liveness is not Liveness.SUSPECT else replace(update, liveness=Liveness.ALIVE)
 
 
 def ranges(entries: list[Entry], size: int) -> list[tuple[int, int, list[Entry]]]:

@@ -31,7 +31,7 @@ cpdef enum:                     # DnodeScan.version
     DNODE_VERSION_BATCHES = 3   # the same, and it reads batches of writes and runs of replies
     DNODE_VERSION_ORDERS = 4    # the same, and a key's leader executes every write whose order or reply matters
     DNODE_VERSION_PLACES = 5    # the same, and token ring positions (membership.places) and cross-datacenter failover
-    DNODE_VERSION_UNITS = 6     # the same, and it accepts transactions, databases and DYNO HEAR
+    DNODE_VERSION_TRANSACTIONS = 6     # the same, and it accepts transactions, databases and DYNO HEAR
     DNODE_VERSION_LOG = 7       # the same, and it reads DNODE_LOG
     DNODE_VERSION_NEWEST = 7    # what this version writes
 
@@ -103,14 +103,14 @@ cdef size_t encode_dnode(
 
 cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
-    EXTENSION_LEAD = 2          # request: you are the key's leader; execute, then replicate the effect
+    EXTENSION_LEADER = 2          # request: you are the key's leader; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
     EXTENSION_LACKED = 4        # leader's reply: racks missed the effect and may not know; stamp has a bit per rack
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
     EXTENSION_FIRST = 8         # request: the key's first effect since another node was its leader; `contained` is
     #                             the newest write that this leader had before
     EXTENSION_STALE = 16        # reply: skipped, a newer write exists; stamp is its timestamp, if known
-    EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEAD: do not relay; another leader may miss sender's writes
+    EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEADER: do not relay; another leader may miss sender's writes
     EXTENSION_CATCHING_UP = 32  # reply to a write: computed from a value that may be missing some or all earlier
     #                             writes; with FORCE_READ only some, as in the reply to a declined read
     EXTENSION_FORCE_READ = 64   # request: read even during catch-up, and with CATCHING_UP even if you may have
@@ -119,7 +119,7 @@ cpdef enum:                     # Extension.flags
     EXTENSION_ERRAND = 256      # request: failover from another datacenter whose own nodes are unavailable; execute
     #                             it as a request of your own client (from version 5 on)
 
-    EXTENSION_LEVEL_SHIFT = 16  # request with EXTENSION_LEAD: two bits, the consistency that the client asks for
+    EXTENSION_LEVEL_SHIFT = 16  # request with EXTENSION_LEADER: two bits, the consistency that the client asks for
     EXTENSION_LEVEL_MASK = 3
 
 cpdef enum:                     # Extension.fields; a group is present as a whole or not at all

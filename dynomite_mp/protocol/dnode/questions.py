@@ -27,9 +27,9 @@ def call(question: bytes) -> bytes:
     return request(b"DYNO", b"CALL", question)
 
 
-def hear(news: bytes) -> bytes:
+def hear(broadcast: bytes) -> bytes:
     """Build a broadcast for a node's io workers. The reply has the same form as that to `call`."""
-    return request(b"DYNO", b"HEAR", news)
+    return request(b"DYNO", b"HEAR", broadcast)
 
 
 def answer_of(answer: bytes) -> bytes:

@@ -37,8 +37,13 @@ REMINDER: Final = RESERVED + b"reminder:"
 """Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
 
 Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
-"""Kind, database, keys (as in protocol.key_names), command, the reply that a follower must get or nothing, and the
-deadline in ms that the command gives its key or 0."""
+"""Writes and operations are plain tuples, because msgpack decodes those in C. Constants name their fields."""
+KIND: Final = 0
+DATABASE: Final = 1
+KEYS: Final = 2  # as in protocol.key_names
+COMMAND: Final = 3
+EXPECTED: Final = 4  # the reply that a follower must get, if any; a write without a command has its content here
+DEADLINE: Final = 5  # in ms, which the command gives its key, or 0
 
 # The source of an operation; any other value is the origin of the hand-over that it was merged from
 AT_QUORUM: Final = 0
@@ -52,7 +57,12 @@ HOME: Final = 1 << 63
 """From here on they are moves of home datacenters. See replication.datacenters.homes."""
 
 Operation = tuple[int, int, int, bytes | None, Sequence[Write], int]
-"""Origin and number (the request id), timestamp in microseconds, reply (None: too large to keep), writes, source."""
+ORIGIN: Final = 0
+NUMBER: Final = 1  # with the origin, the request's id
+TIMESTAMP: Final = 2  # in microseconds
+REPLY: Final = 3  # None: too large to keep
+WRITES: Final = 4
+SOURCE: Final = 5
 
 Position = tuple[int, int]
 """Epoch and sequence number of an entry. Elections compare positions."""
@@ -100,12 +110,12 @@ def entry_of(packed: bytes) -> Entry:
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
     write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""
-    return CANCELLED, write[1], write[2], b"", REMINDER + pack((write[0], *write[3:])), expired_ms
+    return CANCELLED, write[DATABASE], write[KEYS], b"", REMINDER + pack((write[KIND], *write[3:])), expired_ms
 
 
 def remembered(write: Write) -> Write:
     """Return the write that a reminder is of. Any other write is returned as it is."""
-    if write[0] != CANCELLED or not write[4].startswith(REMINDER):
+    if write[KIND] != CANCELLED or not write[EXPECTED].startswith(REMINDER):
         return write
-    kind, command, reply, deadline = unpack(write[4].removeprefix(REMINDER))
-    return kind, write[1], write[2], command, reply, deadline
+    kind, command, reply, deadline = unpack(write[EXPECTED].removeprefix(REMINDER))
+    return kind, write[DATABASE], write[KEYS], command, reply, deadline

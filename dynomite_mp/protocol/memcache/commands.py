@@ -50,7 +50,7 @@ _ROWS: Final = (
 COMMANDS: Final = tuple(
     Command(
         f"mc:{name}", arity, keys, access, routing, *(("keys", "array") if "-" in keys else ("none", "none")), conflict,
-        replicate, "desk" if routing == "answered" else "none", "never", "same", "memcache",
+        replicate, "handler" if routing == "answered" else "none", "never", "same", "memcache",
     )
     for names, arity, keys, (access, routing, conflict, replicate) in _ROWS
     for name in names.split()

@@ -16,10 +16,10 @@ Columns
   split        none | keys | pairs: a command over several owners may be cut by key, or by key and value
   merge        none | array | sum | ok: how the parts' replies become one
   conflict     overwrite | commute | ordered | lead | none: what a replica may do with it; a class with `?` is `lead`
-               with the options that LEAD_IF names
+               with the options that LEADER_IF names
   replicate    as_is | effect:<function> | none: what the other replicas are sent (expire_at: expiry.pyx, the others
                effects.pyx)
-  session      none | lease (a datastore connection of its own) | pin (state of the connection) | desk (what becomes
+  session      none | lease (a datastore connection of its own) | pin (state of the connection) | handler (what becomes
                of it depends on that state or on its arguments: workers.io.commands.dispatcher)
   resend       never | before_send | always: may the Python client send it a second time
   resp3_shape  same, or how a RESP2 reply becomes the RESP3 one: map, maps, set, sets, double, doubles, scores,
@@ -35,7 +35,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from dynomite_mp.errors import WIRE_ERRORS, InternalError
-from dynomite_mp.protocol.redis.command_rows import LEAD_IF, REFUSED, SERVED
+from dynomite_mp.protocol.redis.command_rows import LEADER_IF, REFUSED, SERVED
 
 MOST_COMMANDS = 511
 """Ids of commands are cells of the counter slab; 0 is the unknown command's."""
@@ -45,7 +45,7 @@ ROUTINGS = ("refused", "normal", "local_node", "rack_owner", "all_nodes", "answe
 SPLITS = ("none", "keys", "pairs")
 MERGES = ("none", "array", "sum", "ok")
 CONFLICTS = ("none", "overwrite", "commute", "ordered", "lead")
-SESSIONS = ("none", "lease", "pin", "desk")
+SESSIONS = ("none", "lease", "pin", "handler")
 RESENDS = ("never", "before_send", "always")
 EFFECTS = (
     "none", "as_is", "effect:expire_at", "effect:set", "effect:delete", "effect:pop", "effect:members",
@@ -147,14 +147,14 @@ def _served() -> Iterator[Command]:
     columns = SERVED.splitlines()[0].lstrip("# ").split()
     for family, cells in _rows(SERVED):
         row = {c: DEFAULTS.get(c, "none") if v == "-" else v for c, v in zip(columns, cells, strict=True)}
-        leader_if = _lead_if(row["name"]) if row["conflict"].endswith("?") else None
+        leader_if = _leader_if(row["name"]) if row["conflict"].endswith("?") else None
         row["conflict"] = row["conflict"].rstrip("?")
         cells_of_row = {**row, "arity": int(row["arity"]), "tested_by": family, "leader_if": leader_if}
         yield Command(**cells_of_row)  # type: ignore[arg-type]
 
 
-def _lead_if(name: str) -> LeaderIf:
-    first, words = LEAD_IF[name]
+def _leader_if(name: str) -> LeaderIf:
+    first, words = LEADER_IF[name]
     return LeaderIf(first, tuple(words.lstrip("!").split()), words.startswith("!"))
 
 

@@ -6,7 +6,7 @@ from dynomite_mp.protocol.frames cimport RequestScan
 
 # Returns the conflict class (CONFLICT_*) of a write, considering its options. For an effect, see effect_conflict.
 cdef int conflict_of(const CommandRow* row, const char* p, const RequestScan* s) noexcept nogil
-# Returns the class of an effect at a follower. The leader has decided, so CONFLICT_LEAD becomes CONFLICT_ORDERED.
+# Returns the class of an effect at a follower. The leader has decided, so CONFLICT_LEADER becomes CONFLICT_ORDERED.
 cdef int effect_conflict(const char* p, size_t n) noexcept nogil
 
 # EFFECT_* from a request of class lead (its expiry made absolute) and its reply, RESP2 or RESP3.

@@ -30,7 +30,7 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memset
 
 from dynomite_mp.protocol.buffer cimport Buf, ByteBuffer, buf_len, buf_ptr
-from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEAD, CONFLICT_ORDERED, EFFECT_KEYS, ROWS, CommandRow
+from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEADER, CONFLICT_ORDERED, EFFECT_KEYS, ROWS, CommandRow
 from dynomite_mp.protocol.redis.request_writer cimport put_arg, put_array, put_integer, put_word
 from dynomite_mp.protocol.frames cimport FRAME_OK, ArgWalk, RequestScan, Span, arg_is, request_scan_reset
 from dynomite_mp.protocol.key_names cimport NO_DATABASE, database_named
@@ -170,7 +170,7 @@ _build_rules()
 
 
 cdef bint is_one_of(const char* p, const Span* arg, const char* words) noexcept nogil:
-    # Whether the argument is one of words, as they lie in CommandRow.lead_words.
+    # Whether the argument is one of words, as they lie in CommandRow.leader_words.
     while words[0]:
         if arg_is(p, arg, words):
             return True
@@ -186,19 +186,19 @@ cdef bint decides(const CommandRow* row, const char* p, const RequestScan* s) no
     cdef Span arg
     walk_args(&w, p, s)
     while walk_next(&w, &arg):
-        if w.index <= row.lead_at:
+        if w.index <= row.leader_at:
             continue
         if arg_is(p, &arg, b"fields"):
             return False
-        if is_one_of(p, &arg, row.lead_words):
+        if is_one_of(p, &arg, row.leader_words):
             return True
     return False
 
 
 cdef int conflict_of(const CommandRow* row, const char* p, const RequestScan* s) noexcept nogil:
-    if row.lead_words == NULL or (s.argc <= row.lead_at and not row.lead_unless):
+    if row.leader_words == NULL or (s.argc <= row.leader_at and not row.leader_unless):
         return row.conflict
-    return CONFLICT_LEAD if decides(row, p, s) != row.lead_unless else row.conflict
+    return CONFLICT_LEADER if decides(row, p, s) != row.leader_unless else row.conflict
 
 
 cdef int effect_conflict(const char* p, size_t n) noexcept nogil:
@@ -212,7 +212,7 @@ cdef int effect_conflict(const char* p, size_t n) noexcept nogil:
     if row == NULL:
         return CONFLICT_ORDERED
     conflict = conflict_of(row, p, &s)
-    return CONFLICT_ORDERED if conflict == CONFLICT_LEAD else conflict
+    return CONFLICT_ORDERED if conflict == CONFLICT_LEADER else conflict
 
 
 # ---------------------------------------------------------------------------------------------------- replies
@@ -301,11 +301,11 @@ cdef int of_keys(const CommandRow* row, const Rule* rule, const char* p, const R
             return EFFECT_FAILED
         walk_args(&w, p, s)
         walk_next(&w, &arg)
-        in_options = row.lead_words != NULL and not row.lead_unless
+        in_options = row.leader_words != NULL and not row.leader_unless
         while walk_next(&w, &arg):
-            if w.index > row.lead_at and in_options:
+            if w.index > row.leader_at and in_options:
                 in_options = not arg_is(p, &arg, b"fields")
-                if is_one_of(p, &arg, row.lead_words) and not arg_is(p, &arg, b"keepttl"):
+                if is_one_of(p, &arg, row.leader_words) and not arg_is(p, &arg, b"keepttl"):
                     if arg.len == 4 or arg.len == 5:        # ifeq, ifdeq and their like come with a value
                         walk_next(&w, &arg)
                     continue

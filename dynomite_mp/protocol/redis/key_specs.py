@@ -47,7 +47,7 @@ def _row(description: Sequence[Any]) -> Described:
     specs = _specs(description) if BARRED.isdisjoint(flags) and access != "none" else []
     return Described(
         name.lower().decode("latin-1"), arity, "special", access, "normal" if specs else "refused:not_described",
-        "none", "none", "lead" if access == "write" else "none", "as_is", "desk", "never", "same", "described",
+        "none", "none", "lead" if access == "write" else "none", "as_is", "handler", "never", "same", "described",
         specs=specs,
     )  # fmt: skip
 

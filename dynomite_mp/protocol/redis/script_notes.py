@@ -170,7 +170,7 @@ def wrapped(text: bytes, noting: bytes, last: bytes) -> bytes:
     return text[:begin] + (GLOBALS_BEFORE if is_open else b"") + BEFORE + text[begin:] + AFTER % parts
 
 
-def noting_wary(words: Sequence[bytes], noted: bytes = b"") -> list[bytes]:
+def noting_checked(words: Sequence[bytes], noted: bytes = b"") -> list[bytes]:
     """Build the wrapped EVAL for a restricted user, with a check that the script is valid Lua by itself.
 
     Otherwise its text could close the wrapper's function and forge notes, which replicas would execute. `noted` is the

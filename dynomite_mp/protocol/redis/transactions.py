@@ -37,7 +37,7 @@ ORDERED: Final = b"ordered"
 MESSAGES: Final = frozenset({"publish", "spublish"})
 
 
-def unit(keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b"") -> bytes:
+def wrap(keys: Sequence[bytes], how: bytes, requests: Sequence[bytes] = (), watch: bytes = b"") -> bytes:
     return request(b"DYNO:UNIT", len(keys), *keys, how, watch, *requests)
 
 

@@ -26,9 +26,14 @@ from typing import Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DEADLINE,
     EXPECT,
+    EXPECTED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
+    KIND,
     MODIFY,
     OVERWRITE,
     PUBLISHED,
@@ -65,7 +70,7 @@ Merged = tuple[Sequence[Write], bytes, int]
 
 class Arrivals:
     """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
-    places that answer no wish."""
+    places that answer no request."""
 
     def __init__(
         self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], *, is_filling: bool
@@ -93,13 +98,13 @@ class Arrivals:
         by_key, merge = self._datastore.by_key, self._merger.merge
         yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
         for whole in writes:
-            if whole[0] == PUBLISHED:
-                values += self._take_value(entry, whole[2][0], unpack(whole[4]))
-            elif whole[0] == WANTED:
-                self._take_wish(entry, whole[2][0], *unpack(whole[4])[:3])
-            elif marks and any(self._is_marked(entry, key) for key in whole[2]):
+            if whole[KIND] == PUBLISHED:
+                values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
+            elif whole[KIND] == WANTED:
+                self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:3])
+            elif marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
                 merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part)]
-            elif len(whole[2]) > 1:
+            elif len(whole[KEYS]) > 1:
                 merged += self._merger.merge_parts(entry, whole, by_key(whole))
             else:
                 merged += merge(entry, whole)
@@ -111,7 +116,7 @@ class Arrivals:
         return is_contained or bool(marks.unseen(seen) or marks.unseen_value(seen))
 
     def _merge_marked(self, entry: Arrived, write: Write) -> list[Write]:
-        key = write[2][0]
+        key = write[KEYS][0]
         marks = self._marks[key]
         if not self._is_marked(entry, key):
             return self._merger.merge(entry, write)
@@ -119,8 +124,8 @@ class Arrivals:
             return []
         self._want(entry, key, entry.place, False)
         unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
-        is_outdated = any((one.clock if write[0] == OVERWRITE else one.overwritten) > entry.clock for one in unseen)
-        if is_outdated and write[0] != EXPECT:
+        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.clock for one in unseen)
+        if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
         return [] if is_outdated else self._merger.merge(entry, write)
 
@@ -189,7 +194,7 @@ class Arrivals:
 
     # ---- whole values
 
-    def _take_wish(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
+    def _take_value_request(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
         window = self._window.keys.get(key)
         lacks = window is not None and window.awaits_value(entry.seen.get(self._own, 0))
         if place != place_of(self._own):
@@ -219,7 +224,7 @@ class Arrivals:
         unseen = window.unseen(entry.origin, seen)
         if _has_later(entry, window) or (unseen and not is_needed):
             return []
-        if any(item.write[0] in (OVERWRITE, RELOAD) for item in unseen):
+        if any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen):
             return []
         if not writes:
             self._want(entry, key, entry.place, False, WHOLE)
@@ -233,7 +238,7 @@ class Arrivals:
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
         """The writes of a whole value, and on top of it those that it lacks."""
         new = self._datastore.conflicts
-        if len(value) == 1 and any(write[5] > 0 for write in (*value, *(item.write for item in items))):
+        if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(item.write for item in items))):
             conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
             for item in items:
                 conflicts.note(item.clock, item.write, False)
@@ -267,7 +272,7 @@ class Arrivals:
         sender, absent = entry.place, set(executed.absent)
         self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
         for key, has_existed in self._merger.expected.items():
-            if (has_existed and key in absent) or self._merger.lacks_deadline(key, key in absent):
+            if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
                 self.to_publish.setdefault(key, (True, WHOLE))
@@ -276,8 +281,8 @@ class Arrivals:
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
-        for key, (_, is_lacking, _) in self._merger.to_want.items():
-            if is_lacking and key in self.to_publish and not self.to_publish[key][0]:
+        for key, (_, is_incomplete, _) in self._merger.to_want.items():
+            if is_incomplete and key in self.to_publish and not self.to_publish[key][0]:
                 del self.to_publish[key]  # its value would claim the writes that were not merged
         return (yield from self._notes(sender, absent))
 
@@ -294,30 +299,30 @@ class Arrivals:
             for key, own in values.items():
                 contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_publish[key]
-                is_offer = form == OFFER and sum(len(write[3]) for write in own) > OFFERED_BYTES
+                is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
-                lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][5], now)
+                lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE], now)
                 needed_at = sender if is_needed else None
                 writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
-        for key, wish in self._merger.to_want.items():
+        for key, request in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
-            asked = sender if wish[0] in self._absent else wish[0]
-            writes.append(wanted(key, (asked, *wish[1:]), lifetimes.of(key, self._now_us, key in absent)))
+            asked = sender if request[0] in self._absent else request[0]
+            writes.append(wanted(key, (asked, *request[1:]), lifetimes.of(key, self._now_us, key in absent)))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:
         """The datastore refuses the value in its portable form too, so asking again would never end."""
         window = self._window.keys.get(key)
-        wishes = [item.write for item in window.items if item.write[0] == WANTED] if window is not None else []
-        if key in self._values and wishes and unpack(wishes[-1][4])[2] == PORTABLE:
+        requests = [item.write for item in window.items if item.write[KIND] == WANTED] if window is not None else []
+        if key in self._values and requests and unpack(requests[-1][4])[2] == PORTABLE:
             self._host.count("log_incomplete_merges")
             return True
         return False
 
 
-def wanted(key: bytes, wish: tuple[int, bool, int], lifetime: Lifetime) -> Write:
-    """`wish`: the place that is asked, whether the value is needed, and how it is wanted."""
-    return WANTED, 0, (key,), b"", pack((*wish, lifetime.packed)), 0
+def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:
+    """`request`: the place that is asked, whether the value is needed, and how it is wanted."""
+    return WANTED, 0, (key,), b"", pack((*request, lifetime.packed)), 0
 
 
 def _has_later(entry: Arrived, window: KeyWindow) -> bool:

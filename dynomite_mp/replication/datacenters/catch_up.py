@@ -38,7 +38,7 @@ from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import Round
+from dynomite_mp.replication.datacenters.rounds import Round, Source
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
@@ -338,7 +338,7 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        self._round = Round(mode, deque((one, one.target) for one in sources), logged)
+        self._round = Round(mode, deque(Source(one, one.target) for one in sources), logged)
         for status in (one.status for one in sources if one.status and NOTICE in one.status.origins):
             self._round.notices[slot(Slot.NOTICE, status.origin)] = status.origins[NOTICE]
         known = {origin for one in sources if one.status for origin in one.status.origins}
@@ -366,7 +366,7 @@ class CatchUp:
             return
         assert isinstance(own.cursor, int)
         own.own_after, keys = yield from self._copy.datastore.scan(own.cursor, 4 * PAGE_KEYS_MOST)
-        keys = list(filter(self._env.host.keys_in(own.sources[0][0].remote.shard), keys))
+        keys = list(filter(self._env.host.keys_in(own.sources[0].shipper.remote.shard), keys))
         if keys:
             self._ask(own, keys)
         elif own.own_after:
@@ -414,7 +414,7 @@ class CatchUp:
         own = self._round
         if own is None or own.fetch is None or own.index not in own.arrived:
             return None
-        return own.sources[0][0].remote.place, own.arrived[own.index].seen if own.has_keys else None
+        return own.sources[0].shipper.remote.place, own.arrived[own.index].seen if own.has_keys else None
 
     def try_page(self, executor: Executor) -> Job[bool]:
         """Return whether the next page can be taken. After a refusal, the catch-up asks for ordinary commands."""
@@ -429,7 +429,7 @@ class CatchUp:
         """The caller's transaction merges the page and stores its origins. If it fails, this leader's term ends."""
         own, positions = self._round, self._positions
         assert own is not None and own.fetch is not None
-        shipper, values = own.sources[0][0], own.arrived.pop(own.index)
+        shipper, values = own.sources[0].shipper, own.arrived.pop(own.index)
         place, mode = shipper.remote.place, own.mode
         if mode is Mode.MERGES and not covers(values.seen, positions.floor(place)):
             self._round = None

@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.entries import OVERWRITE, RELOAD
+from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, joined
 from dynomite_mp.replication.datacenters.origins import is_base, place_of
@@ -65,7 +65,7 @@ def judge(
     page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = (), asked: int = 0
 ) -> Verdict:
     """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin. `absent` are
-    the places that answer no wish. `asked`: the place whose value the key waits for; see missing_values.py."""
+    the places that answer no request. `asked`: the place whose value the key waits for; see missing_values.py."""
     supplier, seen = theirs.supplier, page.values.seen
     has_result = bool(asked) and not (supplier or _is_ahead(page.mine, seen, asked))
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
@@ -91,22 +91,22 @@ def _compare(
     is_untouched = not (window.items or ours.writes or ours.value)
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
-    is_wanted, seen = bool(theirs.wish), joined(page.values.seen, theirs.contains)
+    is_wanted, seen = bool(theirs.request), joined(page.values.seen, theirs.contains)
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
-    theirs.contains, theirs.wish, theirs.supplier = seen, 0, 0
+    theirs.contains, theirs.request, theirs.supplier = seen, 0, 0
     if not is_stale:
         theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:
         return Verdict(True, theirs, publishes=is_wanted)
-    news, new_value = theirs.unseen(mine), 0 if is_stale else theirs.unseen_value(mine)
+    unseen, new_value = theirs.unseen(mine), 0 if is_stale else theirs.unseen_value(mine)
     unnamed, items = ours.unseen(seen), window.unseen(0, seen)
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
-        return Verdict(not (news or new_value or unnamed or items or value))
+        return Verdict(not (unseen or new_value or unnamed or items or value))
     # The key may lack a write that the shard's vector claims. Its value must not be the answer to the source's request.
-    is_lacking = not (unnamed or items) and (has_result or (is_wanted and window.awaits_value(seen.get(own, 0))))
-    if not (news or new_value or is_lacking):
+    is_incomplete = not (unnamed or items) and (has_result or (is_wanted and window.awaits_value(seen.get(own, 0))))
+    if not (unseen or new_value or is_incomplete):
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
             return Verdict(publishes=is_wanted)
         is_kept = bool(is_wanted or unnamed or items or value)
@@ -114,16 +114,16 @@ def _compare(
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
-    if news and max(written, default=0) > max(mark.clock for mark in news):
+    if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
         return Verdict(False, kept, publishes=True)
     if not (unnamed or items):
-        if not news and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
+        if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
             return Verdict(False, kept)
         kept.contains = seen
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value[0] == own)
-        return Verdict(True, kept, publishes=is_wanted or bool(news and (value or has_sent)))
-    if not (unnamed or any(item.write[0] in (OVERWRITE, RELOAD) for item in items)):
-        overwritten = max((mark.overwritten for mark in news), default=0)
+        return Verdict(True, kept, publishes=is_wanted or bool(unseen and (value or has_sent)))
+    if not (unnamed or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):
+        overwritten = max((mark.overwritten for mark in unseen), default=0)
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    return Verdict(max((mark.clock for mark in news), default=0) > latest, kept, publishes=True)
+    return Verdict(max((mark.clock for mark in unseen), default=0) > latest, kept, publishes=True)

@@ -17,9 +17,11 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.entries import (
+    COMMAND,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     HOME,
+    KEYS,
     RESET,
     SEQ_BITS,
     Entry,
@@ -62,7 +64,7 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 SLICE_WRITES: Final = 256
 
 
-class Exchange:
+class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
         self._env = env
         self._name = shard.name
@@ -99,7 +101,7 @@ class Exchange:
     def is_filling(self) -> bool:
         return self.catch_up.is_filling
 
-    def begin(self, *, has_lost_position: bool, may_lack_entries: bool) -> Job[None]:
+    def begin(self, *, has_lost_position: bool, may_miss_entries: bool) -> Job[None]:
         """Before the leader's first entry, which stores the origins."""
         copy = self._copy
         self._written = copy.log.number_of(copy.log.last)
@@ -109,7 +111,7 @@ class Exchange:
         if has_lost_position:
             of_keys = yield from self.catch_up.origins_of_keys()
             copy.origins = copy.origins_with(({START: copy.log.last, **of_keys},))
-        elif may_lack_entries:
+        elif may_miss_entries:
             copy.origins = copy.origins_with((self._positions.renewed(copy.log.last),))
         yield from self.catch_up.begin()
         self.find_receivers()
@@ -123,7 +125,7 @@ class Exchange:
                 shipper.has_skipped = False
             if origins := self.catch_up.new_origins() if self.origin else {}:
                 return origins
-            return {} if (has_named_entry and not self._has_sent_last) or self.repeated_wishes() else None
+            return {} if (has_named_entry and not self._has_sent_last) or self.repeated_requests() else None
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
         origins, self._fork, self._begins_with = self._renewed(self._fork), None, self._copy.log.last + 1
         self.history.reset()
@@ -143,7 +145,7 @@ class Exchange:
         self._clock = (max(self._env.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
         self._copy.missing.note(entry)
         writes = [one[4] for one in entry.operations if one[5] in (FROM_REMOTE, FROM_REMOTE_VALUE) or not one[4]]
-        self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[3]) for own in writes for write in own)
+        self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[COMMAND]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
         self._env.has_update |= has_moved
         seen = {**self._positions.seen(origins), WRITTEN: self._written}
@@ -184,7 +186,7 @@ class Exchange:
             if shipper.status and self._copy.ballot.log_id:
                 self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
-        self.is_behind = self.is_behind and self._lacks_writes()
+        self.is_behind = self.is_behind and self._misses_writes()
         if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
             self._env.has_update = True
         self.ship()
@@ -196,7 +198,7 @@ class Exchange:
         if (is_new or is_ahead) and (fork := self._positions.fork_before(status.origins)) is not None:
             self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
 
-    def _lacks_writes(self) -> bool:
+    def _misses_writes(self) -> bool:
         """Whether a datacenter that can stand in for this shard has writes from before this leader's start."""
         if self.catch_up.state is CatchingUp.WAITS:
             return False
@@ -400,7 +402,7 @@ class Exchange:
         is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in lacking)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
-        keys = (key for write in (page[1] if page else writes) for key in write[2])
+        keys = (key for write in (page[1] if page else writes) for key in write[KEYS])
         floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
         marks = yield from self.history.look_up(place, vector, keys, floor)
         marked = {one for own in marks.values() for one in own.writes} - {self._positions.origin}
@@ -419,13 +421,13 @@ class Exchange:
         self._env.host.count("log_synced_keys", len(values))
         return arrivals.take_page(entry, values, sync)
 
-    def wishes(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
+    def value_requests(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
         lacking = Lifetime.worst()
         return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
 
-    def repeated_wishes(self) -> list[Write]:
+    def repeated_requests(self) -> list[Write]:
         copy = self._copy
         keys = copy.missing.to_repeat(copy.log.known_after, copy.log.last, copy.dirty) if copy.missing.keys else {}
         return [wanted(key, (place, True, WHOLE), Lifetime.worst()) for key, place in keys.items()]

@@ -44,7 +44,7 @@ class Forwarding:
         self.moves: dict[int, int] = {}
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
         self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
-        self._stand_ins: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
+        self._failed_over_to: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
         self._awaits = 0
         self.has_failed_over = False
         """The shard's leader may lack writes that another datacenter has taken from this node."""
@@ -108,7 +108,7 @@ class Forwarding:
             self._env.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
 
     @property
-    def has_stand_in(self) -> bool:
+    def can_fail_over(self) -> bool:
         return any(one.leader for one, _ in self._remote)
 
     def keys_of(self, pending: Pending) -> list[bytes]:
@@ -118,7 +118,7 @@ class Forwarding:
         commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
         return [key for command in commands for key in self._commands.keys_of(command)]
 
-    def stand_in(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
+    def fail_over(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
         """Of a request that has no leader here. Returns whether another datacenter has taken it."""
         if pending.then is not None or pending.kind not in (READ, WRITE):
             return False
@@ -130,7 +130,7 @@ class Forwarding:
                 if pending.kind == WRITE:
                     self._drop_answered()
                     self._failed_over.append((one, pending))
-                    self._stand_ins += [] if one in self._stand_ins else [one]
+                    self._failed_over_to += [] if one in self._failed_over_to else [one]
                     self.has_failed_over = True
                 return True
         return pending.kind == READ and self._read_in_parts(pending)
@@ -177,12 +177,12 @@ class Forwarding:
         if self._failed_over:
             return []
         deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
-        positions, self._stand_ins = [one.last_written for one in self._stand_ins if one.last_written], []
+        positions, self._failed_over_to = [one.last_written for one in self._failed_over_to if one.last_written], []
         self._awaits += len(positions)
         self.has_failed_over = self._awaits > 0
         return [Pending(AWAIT, AT_ANY, 0, one, deadline_ms=deadline_ms, then=self._on_merged) for one in positions]
 
     def _on_merged(self, _reply: bytes, _after: Sequence[int]) -> None:
         self._awaits -= 1
-        self.has_failed_over = bool(self._awaits or self._stand_ins)
+        self.has_failed_over = bool(self._awaits or self._failed_over_to)
         self._env.has_update = True

@@ -11,7 +11,7 @@ cdef class Lifetime:
     cdef readonly int64_t changed   # the clock of the latest overwrite or change of the expiry
     cdef int64_t deadline           # the one that this change has set
     cdef int64_t first_deadline     # the earliest that the key has had in any datacenter, since the last overwrite
-    cdef readonly bint lacks_deadline   # the latest change has found no key, so a later value would never expire
+    cdef readonly bint has_no_deadline   # the latest change has found no key, so a later value would never expire
 
     cdef Lifetime copy(self)
     cdef bint is_absent(self, int64_t now) noexcept

@@ -10,7 +10,9 @@ datacenter with the latest renewal loses nothing after that renewal, so the key 
 
 from libc.stdint cimport int64_t
 
-from dynomite_mp.protocol.log.entries import CANCELLED, CREATE, EXPECT, MODIFY, NEW_KEY, OVERWRITE, REPLAY, remembered
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, REPLAY, remembered,
+)
 
 cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
 EXPIRY = "expiry"                   # see Conflicts.kind
@@ -31,7 +33,7 @@ cdef class Lifetime:
     def unpacked(packed):
         cdef Lifetime new = Lifetime.__new__(Lifetime)
         new.created, new.complete_since, new.cleared, new.changed, new.deadline, new.first_deadline = packed[:6]
-        new.lacks_deadline = packed[6]
+        new.has_no_deadline = packed[6]
         return new
 
     @staticmethod
@@ -44,7 +46,7 @@ cdef class Lifetime:
     @property
     def packed(self):
         return (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,
-                self.lacks_deadline)
+                self.has_no_deadline)
 
     cdef Lifetime copy(self):
         return Lifetime.unpacked(self.packed)
@@ -70,42 +72,42 @@ cdef class Lifetime:
         self.created = ABSENT
 
     cdef int note(self, tuple logged, int64_t clock, int64_t now, kind_of) except -1:
-        cdef bint is_applied = logged[0] != CANCELLED
+        cdef bint is_applied = logged[KIND] != CANCELLED
         cdef tuple write = logged if is_applied else remembered(logged)
-        kind = write[0]
-        cdef bint is_change = kind == OVERWRITE or write[5] > 0 or (kind == MODIFY and kind_of(write) == EXPIRY)
-        if not is_applied and logged[5] and (is_change or kind == EXPECT):
-            self.note_found(logged[5])
-        elif not is_applied and logged[5]:
-            self.first_deadline = min(self.first_deadline, deadline_us(logged[5]))
+        kind = write[KIND]
+        cdef bint is_change = kind == OVERWRITE or write[DEADLINE] > 0 or (kind == MODIFY and kind_of(write) == EXPIRY)
+        if not is_applied and logged[DEADLINE] and (is_change or kind == EXPECT):
+            self.note_found(logged[DEADLINE])
+        elif not is_applied and logged[DEADLINE]:
+            self.first_deadline = min(self.first_deadline, deadline_us(logged[DEADLINE]))
             self.complete_since = max(self.complete_since, clock)
-        if is_applied and self.created == ABSENT and write[3] and (kind == CREATE or not is_change):
+        if is_applied and self.created == ABSENT and write[COMMAND] and (kind == CREATE or not is_change):
             self.created = max(clock, self.cleared) if kind == REPLAY else clock
-            self.lacks_deadline |= self.created < self.deadline <= now      # it has expired during the transaction
+            self.has_no_deadline |= self.created < self.deadline <= now      # it has expired during the transaction
         if is_change and kind != REPLAY and kind != EXPECT:
             self.note_change(write, clock, now, is_applied)
         return 0
 
     cdef int note_change(self, tuple write, int64_t clock, int64_t now, bint is_applied) except -1:
-        cdef int64_t deadline = deadline_us(write[5])
-        cdef bint is_latest = clock >= self.changed, is_overwrite = write[0] == OVERWRITE
+        cdef int64_t deadline = deadline_us(write[DEADLINE])
+        cdef bint is_latest = clock >= self.changed, is_overwrite = write[KIND] == OVERWRITE
         self.first_deadline = deadline if is_latest and is_overwrite else min(self.first_deadline, deadline)
         if is_latest and not is_applied and self.is_absent(now):    # the reminder comes before the change itself
             self.note_absent(now)
-            self.lacks_deadline = True
+            self.has_no_deadline = True
         if is_latest:
             self.changed, self.deadline = clock, deadline
         if is_overwrite:
             self.created = self.complete_since = self.cleared = clock
         if is_applied:
-            self.lacks_deadline &= self.created == ABSENT
+            self.has_no_deadline &= self.created == ABSENT
             self.note_passed(now)
         return 0
 
     cdef void note_passed(self, int64_t now) noexcept:
         """A deadline that is already past deletes the key, and the merge rules repeat the writes that survive it."""
         if self.deadline <= now:
-            self.created, self.complete_since, self.cleared, self.lacks_deadline = ABSENT, now, self.deadline, False
+            self.created, self.complete_since, self.cleared, self.has_no_deadline = ABSENT, now, self.deadline, False
 
     def note_read(self, deadline_ms, int64_t now):
         if deadline_ms is None:
@@ -113,8 +115,8 @@ cdef class Lifetime:
             return
         self.created = now if self.created == ABSENT else self.created
         if deadline_ms:
-            self.lacks_deadline = False
-        elif self.created < self.deadline and not self.lacks_deadline:      # it was emptied and created again
+            self.has_no_deadline = False
+        elif self.created < self.deadline and not self.has_no_deadline:      # it was emptied and created again
             self.deadline = NEVER
 
     # ---- writes and values of other datacenters
@@ -130,7 +132,7 @@ cdef class Lifetime:
         return min(self.first_deadline, other.first_deadline) <= now and self.rank(now) < other.rank(now)
 
     cdef int64_t rank(self, int64_t now) noexcept:
-        if self.lacks_deadline and self.created < self.deadline < NEVER:
+        if self.has_no_deadline and self.created < self.deadline < NEVER:
             return NEVER            # even a missing key is better
         return max(self.complete_since, ABSENT if self.is_absent(now) else 0)
 
@@ -139,7 +141,7 @@ cdef class Lifetime:
             return self.cleared
         if not self.is_absent(now):
             return self.deadline
-        creations = [clock for clock, write in writes if write[0] == CREATE or write[5] == NEW_KEY]
+        creations = [clock for clock, write in writes if write[KIND] == CREATE or write[DEADLINE] == NEW_KEY]
         return min([clock for clock in creations if clock >= self.deadline], default=NEVER)
 
     cdef Lifetime replaced_by(self, Lifetime other, first_repeated, int64_t now):
@@ -147,7 +149,7 @@ cdef class Lifetime:
         new.first_deadline = min(self.first_deadline, other.first_deadline)
         if self.changed > other.changed:
             new.changed, new.deadline = self.changed, self.deadline
-            new.lacks_deadline = new.created == ABSENT and first_repeated is None
+            new.has_no_deadline = new.created == ABSENT and first_repeated is None
             new.note_passed(now)
         elif new.is_absent(now):
             new.note_absent(now)
@@ -169,7 +171,7 @@ cdef class Lifetimes:
         cdef Py_ssize_t at, noted
         for at in range(0, len(self.merged), 2):
             for write in self.merged[at + 1]:
-                for one in write[2]:
+                for one in write[KEYS]:
                     self.by_key.setdefault(one, []).append((self.merged[at], write))
         self.merged.clear()
         was_absent = was_absent and key not in self.replaced

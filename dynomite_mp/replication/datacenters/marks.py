@@ -12,11 +12,13 @@ from dynomite_mp.protocol.log.entries import (
     EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
     OVERWRITE,
     PUBLISHED,
     RESERVED,
     RESTATE,
     WANTED,
+    WRITES,
     Entry,
     unpack,
 )
@@ -52,17 +54,17 @@ class Marks:
     writes: dict[int, Mark] = field(default_factory=dict)
     value: tuple[int, int, int] | None = None
     """Origin, number and clock of the last whole value that a datacenter has sent after a conflict."""
-    wish: int = 0
+    request: int = 0
     """The number of the entry that has asked for the whole value, if nothing has happened to the key since."""
     contains: Seen = field(default_factory=dict)
     """The value has these writes, even if the shard's positions are lower."""
     supplier: int = 0
-    """With a wish: the place that is asked, if the value lacks a write that the shard's positions claim. A shard skips
+    """With a request: the place asked, if the value is missing a write that the positions claim. A shard skips
     a write that it cannot repeat, such as RENAME, and asks for its result."""
 
     @property
     def packed(self) -> bytes:
-        return pack((self.writes, self.value, self.wish, self.contains, self.supplier if self.wish else 0))
+        return pack((self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0))
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
@@ -115,7 +117,7 @@ def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
 def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     """Return the keys that `note_marks` may need."""
     operations = [operation for entry in entries for operation in entry.operations]
-    keys = {key for operation in operations for write in operation[4] for key in write[2]}
+    keys = {key for operation in operations for write in operation[WRITES] for key in write[KEYS]}
     replies = (unpack(one[3]) for one in operations if one[5] == FROM_REMOTE_VALUE and one[3])
     return keys | {fields[2] for fields in replies if fields[3:] and fields[3]}
 
@@ -129,7 +131,7 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
             if fields[3]:
                 changed.add(fields[2])
                 marks[fields[2]].join(Marks.unpacked(fields[3]))
-                marks[fields[2]].wish = 0
+                marks[fields[2]].request = 0
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number, clock = OWN, own_number, entry.clock
@@ -139,8 +141,8 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
                 own = marks[key]
                 if kind == WANTED:
                     place, is_needed, *_ = unpack(content)
-                    own.supplier = place if is_needed else own.supplier if own.wish else 0
-                own.wish = number if kind == WANTED else own.wish if source == FROM_REMOTE else 0
+                    own.supplier = place if is_needed else own.supplier if own.request else 0
+                own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
                 if fields or kind in (PUBLISHED, RESTATE):
                     own.value, own.contains = (origin, number, clock), fields[0] if fields else own.contains
                 elif kind != WANTED:

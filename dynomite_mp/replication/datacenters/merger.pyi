@@ -62,5 +62,5 @@ class Merger:
         self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int = ..., has_expired: bool = ...
     ) -> int:
         """Asks that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
-    def lacks_deadline(self, key: bytes, was_absent: bool) -> bool:
+    def has_no_deadline(self, key: bytes, was_absent: bool) -> bool:
         """Whether a key that the transaction has created should have expired."""

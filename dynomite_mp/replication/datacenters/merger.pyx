@@ -11,7 +11,8 @@ from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, EXPECT, MODIFY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, reminder_of,
+    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, PUBLISHED, REMINDER, REPLAY,
+    reminder_of,
 )
 
 OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
@@ -63,7 +64,7 @@ cdef class Merger:
         cdef Concurrent found
         cdef tuple write
         for write in writes:
-            for key in write[2] if write[0] < PUBLISHED else ():
+            for key in write[KEYS] if write[KIND] < PUBLISHED else ():
                 window = self.window.keys.get(key)
                 if window is None or len(window.all) - window.start <= FEW_WRITES:
                     continue
@@ -75,19 +76,19 @@ cdef class Merger:
                         yield from self.datastore.pause()
 
     cdef str label_of(self, tuple write):
-        return "" if write[0] == EXPECT else self.window.label(write)
+        return "" if write[KIND] == EXPECT else self.window.label(write)
 
     def merge_parts(self, Arrived entry not None, tuple whole not None, list parts not None):
         """Of a write with several keys. A command that cannot be divided is repeated, so that it takes effect together
         with the rest of its entry. The keys that it reads may differ here, so the sender's result follows."""
-        cdef bint repeats = whole[0] == MODIFY and not entry.is_early
+        cdef bint repeats = whole[KIND] == MODIFY and not entry.is_early
         for part in parts:
-            repeats = repeats and not self.has_conflict(entry, part[2][0])
+            repeats = repeats and not self.has_conflict(entry, part[KEYS][0])
         if not repeats:
             return [write for part in parts for write in self.merge(entry, part)]
         for part in parts:
-            self.expected.setdefault(part[2][0], None)
-            self.want(entry, part[2][0], entry.place, False)
+            self.expected.setdefault(part[KEYS][0], None)
+            self.want(entry, part[KEYS][0], entry.place, False)
         self.lifetimes.merged += (entry.clock, parts)
         return [whole]
 
@@ -102,25 +103,25 @@ cdef class Merger:
         return bool(found.latest) or window.contains.get(entry.origin, 0) >= entry.number
 
     def merge(self, Arrived entry not None, tuple write not None):
-        cdef KeyWindow window = self.window.keys.get(write[2][0])
+        cdef KeyWindow window = self.window.keys.get(write[KEYS][0])
         cdef list merged = []
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
             self.lifetimes.merged += (entry.clock, merged)
         if entry.is_early:          # whatever it has done here, the writes that it has overtaken conflict with it
-            return [*merged, (CANCELLED, write[1], write[2], b"", b"", 0)]
+            return [*merged, (CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)]
         return merged
 
     cdef list merge_write(self, Arrived entry, tuple write, KeyWindow window):
         cdef list merged = None
         cdef Item rival = None
         cdef Concurrent found = None
-        kind, key = write[0], write[2][0]
-        deadline = write[5] if kind == EXPECT else entry.present.get(key, 0)
+        kind, key = write[KIND], write[KEYS][0]
+        deadline = write[DEADLINE] if kind == EXPECT else entry.present.get(key, 0)
         cdef int64_t passed = deadline if 0 < deadline <= self.now_ms else 0
         cdef bint is_expiry = kind == MODIFY and self.window.kind(write) == EXPIRY
-        if write[5] > 0:
-            self.deadlines[key] = min(write[5], self.deadlines.get(key, write[5]))
+        if write[DEADLINE] > 0:
+            self.deadlines[key] = min(write[DEADLINE], self.deadlines.get(key, write[DEADLINE]))
         if window is not None:
             label = self.label_of(write)
             found = window.concurrent(entry.origin, entry.seen, label, self.new)
@@ -154,13 +155,13 @@ cdef class Merger:
             self.want(entry, key, entry.place, False, OFFER, False)
         elif rival is not None and rival.origin != self.own:
             self.want(entry, key, place_of(rival.origin), False, OFFER, False)
-        elif merged and merged[0][0] == CANCELLED and merged[0][5]:     # it may not have expired at the sender
+        elif merged and merged[0][KIND] == CANCELLED and merged[0][DEADLINE]:  # it may not have expired at the sender
             self.want(entry, key, entry.place, False, OFFER, False)
         return 0
 
     cdef list dropped(self, Arrived entry, tuple write, int64_t passed):
         """The reminder of a write whose value has expired here; None for any other write."""
-        cdef Lifetime lifetime = self.lifetimes.of(write[2][0], self.now_ms * 1000)
+        cdef Lifetime lifetime = self.lifetimes.of(write[KEYS][0], self.now_ms * 1000)
         if not lifetime.is_too_late(entry.clock, passed, self.now_ms * 1000):
             return None
         return [reminder_of(write, passed or lifetime.first_deadline // 1000)]
@@ -168,10 +169,10 @@ cdef class Merger:
     cdef int recall(self, clock, tuple write, Concurrent found, bint is_expiry) except -1:
         """The rules must know the key's last deadline, and for a CREATE the deletion before it. Both may be in the
         same transaction."""
-        kind, key = write[0], write[2][0]
+        kind, key = write[KIND], write[KEYS][0]
         if found.uses == 1 and key in self.dated:
             found.conflicts.outdate(*self.dated[key])
-        if kind == OVERWRITE or (kind == MODIFY and (write[5] or is_expiry)):
+        if kind == OVERWRITE or (kind == MODIFY and (write[DEADLINE] or is_expiry)):
             self.dated[key] = clock, write
         if kind == OVERWRITE:
             self.merged[key] = [(clock, write)]
@@ -194,12 +195,12 @@ cdef class Merger:
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
 
-    def lacks_deadline(self, bytes key, bint was_absent):
+    def has_no_deadline(self, bytes key, bint was_absent):
         cdef KeyWindow window = self.window.keys.get(key) if was_absent else None
         cdef int64_t now = self.now_ms * 1000
         cdef bint has_passed = key in self.deadlines and self.deadlines[key] <= self.now_ms
         has_passed = has_passed or (window is not None and window.lifetime.first_deadline <= now)
-        return has_passed and self.lifetimes.of(key, now, was_absent).lacks_deadline
+        return has_passed and self.lifetimes.of(key, now, was_absent).has_no_deadline
 
 
 cdef Item rival_of(Concurrent found, str label):
@@ -215,8 +216,8 @@ cdef list logged_change(tuple write, list merged, passed, now_ms, bint is_in_win
     """A change of the expiry counts even if the key has expired here. Of one that has lost to a later change, the log
     keeps only a deadline that has passed."""
     if merged is not None and not merged:
-        passed = passed or (write[5] if write[5] <= now_ms else 0)
-        return [reminder_of((EXPECT, write[1], write[2], b"", b"", 0), passed)] if passed else []
+        passed = passed or (write[DEADLINE] if write[DEADLINE] <= now_ms else 0)
+        return [reminder_of((EXPECT, write[DATABASE], write[KEYS], b"", b"", 0), passed)] if passed else []
     return [reminder_of(write, passed), *(merged or [write])] if merged is None or is_in_window else merged
 
 
@@ -225,8 +226,8 @@ cdef str outcome_of(list merged):
     if merged is None:
         return "the later value wins"
     for write in merged:
-        if write[0] != CANCELLED:
+        if write[KIND] != CANCELLED:
             outcome = "merged"
-        elif not write[4].startswith(REMINDER):
+        elif not write[EXPECTED].startswith(REMINDER):
             return POPPED_TWICE
     return outcome

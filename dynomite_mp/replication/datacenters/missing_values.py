@@ -41,8 +41,8 @@ class MissingValues:
             return
         for _, _, _, _, writes, source in entry.operations:
             for kind, _, keys, _, content, _ in writes:
-                if kind == WANTED and (wish := unpack(content))[1]:
-                    self.add(keys[0], wish[0], entry.seq)
+                if kind == WANTED and (request := unpack(content))[1]:
+                    self.add(keys[0], request[0], entry.seq)
                 elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT)):
                     self.remove(keys)
 

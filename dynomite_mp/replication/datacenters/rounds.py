@@ -2,6 +2,7 @@
 
 from collections import deque
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from dynomite_mp.protocol.log.messages import RemoteFetch, RemoteValues
 from dynomite_mp.replication.copy import Cursor, Pass
@@ -10,12 +11,18 @@ from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.shipper import Shipper
 
 
+class Source(NamedTuple):
+    shipper: Shipper
+    target: tuple[str, int]
+    """Its leader and term when the catch-up began."""
+
+
 @dataclass(slots=True)
 class Round:
     """One catch-up. Only that of an empty shard has several sources."""
 
     mode: Mode
-    sources: deque[tuple[Shipper, tuple[str, int]]]
+    sources: deque[Source]
     logged: Seen | None
     """After a notice: the writes that are left to the logs. The shard's positions then stay as they are."""
     passes: deque[Pass] = field(default_factory=deque)

@@ -12,9 +12,13 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
+    KIND,
     PUBLISHED,
     RESTATE,
+    SOURCE,
     WANTED,
+    WRITES,
     Entry,
     Write,
     entry_of,
@@ -188,13 +192,13 @@ class Shipper:
     def _writes_of(self, entry: Entry) -> list[Write]:
         writes: list[Write] = []
         for operation in entry.operations:
-            own = operation[4]
-            if own and own[0][0] == RESTATE:
-                stale = {write[2] for write in entry.operations[-1][4] if write[0] == WANTED}
-                whole = by_first_key([write for write in own if write[2] not in stale])
+            own = operation[WRITES]
+            if own and own[0][KIND] == RESTATE:
+                stale = {write[KEYS] for write in entry.operations[-1][4] if write[KIND] == WANTED}
+                whole = by_first_key([write for write in own if write[KEYS] not in stale])
                 writes += [published(key, values, None, {}, Lifetime()) for key, values in whole.items()]
-            elif operation[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
-                writes += [write for write in own if write[2] and write[0] != CANCELLED]
+            elif operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                writes += [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
         if self._owns is None:
             return writes
         return [part for write in writes for part in owned_writes(self._copy.datastore, write, self._owns)]
@@ -203,7 +207,7 @@ class Shipper:
 def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
     values: dict[bytes, list[Write]] = {}
     for write in writes:
-        values.setdefault(write[2][0], []).append(write)
+        values.setdefault(write[KEYS][0], []).append(write)
     return values
 
 

@@ -110,7 +110,7 @@ class Supplier:
             stored = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
             marked = ((key, positions.restrict(fetch.place, marks)) for key, marks in stored)
             have = fetch.have
-            found = {key: one for key, one in marked if one.unseen(have) or one.unseen_value(have) or one.wish}
+            found = {key: one for key, one in marked if one.unseen(have) or one.unseen_value(have) or one.request}
             return max(rows) + b"\0" if len(rows) == scan.page_keys else None, found
         if fetch.keys:
             after, keys = 0, (yield from self._copy.datastore.missing(fetch.keys))

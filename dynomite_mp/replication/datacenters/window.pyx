@@ -16,8 +16,8 @@ from collections import deque
 from dynomite_mp.replication.datacenters.marks import Marks
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, EXPECT, FROM_REMOTE, FROM_REMOTE_VALUE, MODIFY, NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY,
-    RESTATE, WANTED, remembered, unpack
+    CANCELLED, COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND, MODIFY,
+    NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE, WANTED, remembered, unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
 
@@ -84,9 +84,9 @@ cdef class KeyWindow:
         cdef Item item, last
         while found.read < len(self.all) and found.read - first < most:
             item = self.all[found.read]
-            kind = item.write[0]
+            kind = item.write[KIND]
             if item.label is None and kind == CANCELLED:
-                is_reminder = item.write[4].startswith(REMINDER)
+                is_reminder = item.write[EXPECTED].startswith(REMINDER)
                 is_seen = not item.is_unseen(origin, found.seen) if is_reminder else item.origin == origin
                 found.conflicts.note(item.clock, item.write, is_seen)
             elif item.label is not None and item.is_unseen(origin, found.seen):
@@ -115,8 +115,9 @@ cdef class KeyWindow:
         last = None
         for item in self.items:
             write = remembered(item.write)
-            if item.is_unseen(origin, seen) and (item.label is not None or (write is not item.write and write[3])):
-                own = item.origin, item.number, write[3]
+            if item.is_unseen(origin, seen) and (
+                    item.label is not None or (write is not item.write and write[COMMAND])):
+                own = item.origin, item.number, write[COMMAND]
                 if own != last or item.label is None:       # a write that had an effect follows its reminder
                     found.append(new_item(item.seq, item.key, item.origin, item.number, item.clock, write))
                 last = own if item.label is None else None
@@ -187,9 +188,9 @@ cdef class Window:
                 continue
             for write in self.divided(writes):
                 write = marked(write, absent) if absent and source == OWN else write
-                for key in write[2]:
+                for key in write[KEYS]:
                     found = 0
-                    if source != VALUE and write[0] < PUBLISHED:
+                    if source != VALUE and write[KIND] < PUBLISHED:
                         found = -1 if key in unnoted else max(present.get(key, 0), 0)
                         unnoted.discard(key)
                     self.take(key, (seq, origin, number, clock, now, write, source, source == VALUE and reply, found))
@@ -200,13 +201,13 @@ cdef class Window:
         cdef int source = note[6]
         if self.scratch is not None:
             kind = NoteKind.WRITE
-            if source == COPIED or (source == VALUE and write[0] == OVERWRITE):
+            if source == COPIED or (source == VALUE and write[KIND] == OVERWRITE):
                 kind = NoteKind.TAKEN_VALUE
-            elif write[0] in (PUBLISHED, RESTATE):
+            elif write[KIND] in (PUBLISHED, RESTATE):
                 kind = NoteKind.SENT_VALUE
-            elif write[0] == WANTED:
-                kind = NoteKind.WISH
-            elif write[0] == OVERWRITE:
+            elif write[KIND] == WANTED:
+                kind = NoteKind.VALUE_REQUEST
+            elif write[KIND] == OVERWRITE:
                 kind = NoteKind.OVERWRITE
             self.unwritten.append((key, kind, note[0], note[3], pack(note)))
         if self.scratch is None or key in self.loaded:
@@ -226,15 +227,15 @@ cdef class Window:
             window = self.note_own(item) if source == OWN else self.note_merged(item, source == VALUE, reply)
         if window is None:
             return 0
-        if source >= VALUE or write[0] >= PUBLISHED:
-            window.lifetime = Lifetime.unpacked(unpack(reply)[1] if source >= VALUE else unpack(write[4])[3])
+        if source >= VALUE or write[KIND] >= PUBLISHED:
+            window.lifetime = Lifetime.unpacked(unpack(reply)[1] if source >= VALUE else unpack(write[EXPECTED])[3])
         else:
             if found < 0:
                 window.lifetime.note_absent(now)
             elif found:
                 window.lifetime.note_found(found)
             window.lifetime.note(write, clock, now, self.kind)
-        if window.lifetime.first_deadline <= now and (source != OWN or write[0] >= PUBLISHED):
+        if window.lifetime.first_deadline <= now and (source != OWN or write[KIND] >= PUBLISHED):
             self.expired.add(key)
         return 0
 
@@ -290,24 +291,24 @@ cdef class Window:
         """Writes of at most one key each."""
         cdef tuple write
         for write in writes:
-            if len(write[2]) > 1:
+            if len(write[KEYS]) > 1:
                 return [part for whole in writes for part in self.copy.datastore.by_key(whole)]
         return writes
 
     cdef KeyWindow note_own(self, Item item):
-        kind = item.write[0]
+        kind = item.write[KIND]
         item.label = "" if kind == REPLAY else self.label_of(item.write)
         cdef KeyWindow window = self.add(item)
         if kind == PUBLISHED or kind == RESTATE:
             note_value(window, item)
         elif kind == WANTED:
-            window.wanted, window.was_needed = item.number, unpack(item.write[4])[1]
+            window.wanted, window.was_needed = item.number, unpack(item.write[EXPECTED])[1]
         return window
 
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
         """Returns None if the key is not in the window."""
         cdef KeyWindow window
-        kind = item.write[0]
+        kind = item.write[KIND]
         if is_value and self.has_third and kind != REPLAY:
             item.is_write = False
             window = self.add(item)
@@ -323,9 +324,9 @@ cdef class Window:
         return window
 
     cdef str label_of(self, tuple write):
-        if write[0] == CANCELLED and not write[4]:  # see Arrivals.merge
+        if write[KIND] == CANCELLED and not write[EXPECTED]:  # see Arrivals.merge
             return ""
-        return None if write[0] in UNLABELLED else self.label(write)
+        return None if write[KIND] in UNLABELLED else self.label(write)
 
     cdef KeyWindow add(self, Item item):
         cdef KeyWindow window = self.keys.get(item.key)
@@ -333,8 +334,8 @@ cdef class Window:
             window = self.keys[item.key] = KeyWindow.__new__(KeyWindow)
         # A write has no cycles, and after a long partition the collector would take seconds to find that out.
         PyObject_GC_UnTrack(<PyObject*>item.write)
-        if type(item.write[2]) is tuple:
-            PyObject_GC_UnTrack(<PyObject*>item.write[2])
+        if type(item.write[KEYS]) is tuple:
+            PyObject_GC_UnTrack(<PyObject*>item.write[KEYS])
         window.all.append(item)
         if item.label is not None:
             window.labels[item.label] = window.labels.get(item.label, 0) + 1
@@ -370,15 +371,15 @@ cdef class Window:
 
 
 cdef Py_ssize_t size_of(Item item) except -1:
-    return ITEM_BYTES + len(item.write[3]) + len(item.write[4])
+    return ITEM_BYTES + len(item.write[COMMAND]) + len(item.write[EXPECTED])
 
 
 cdef void note_value(KeyWindow window, Item value) noexcept:
-    """The answer to an earlier wish may lose to this value, so that wish no longer counts."""
+    """The answer to an earlier request may lose to this value, so that request no longer counts."""
     window.value, window.wanted, window.was_needed = value, 0, False
 
 
 cdef tuple marked(tuple write, absent):
     """Tells the merge rules that the write's entry found no key."""
-    is_new = write[0] == MODIFY and not write[5] and len(write[2]) == 1 and write[2][0] in absent
-    return (write[0], write[1], write[2], write[3], write[4], NEW_KEY) if is_new else write
+    is_new = write[KIND] == MODIFY and not write[DEADLINE] and len(write[KEYS]) == 1 and write[KEYS][0] in absent
+    return (write[KIND], write[DATABASE], write[KEYS], write[COMMAND], write[EXPECTED], NEW_KEY) if is_new else write

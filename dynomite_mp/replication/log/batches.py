@@ -19,10 +19,15 @@ from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    COMMAND,
+    KEYS,
+    KIND,
     OVERWRITE,
     RELOAD,
     RESERVED,
     RESTATE,
+    TIMESTAMP,
+    WRITES,
     Entry,
     Operation,
     Write,
@@ -42,7 +47,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
-from dynomite_mp.replication.datacenters.exchange import Exchange
+from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
@@ -64,7 +69,7 @@ UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in
 class Batches:
     """Makes the entries of one leader's term."""
 
-    def __init__(self, env: Environment, copy: LocalCopy, term: int, exchange: Exchange | None) -> None:
+    def __init__(self, env: Environment, copy: LocalCopy, term: int, exchange: Peering | None) -> None:
         self._exchange = exchange
         self._env = env
         self._copy = copy
@@ -124,8 +129,8 @@ class Batches:
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
         writes = [(RESTATE, *write[1:]) for write in values]
         operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
-        if self._exchange is not None and (wishes := self._exchange.repeated_wishes()):
-            operations.append((0, 0, batch.started_us, None, wishes, AT_QUORUM))
+        if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
+            operations.append((0, 0, batch.started_us, None, value_requests, AT_QUORUM))
         keys += notes
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
@@ -218,7 +223,7 @@ class Batches:
             moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}
             batch.origins |= {origin: number, **moved}
         elif kind == WANT_KEYS:
-            batch.notes += self._exchange.wishes(*payload) if self._exchange else ()
+            batch.notes += self._exchange.value_requests(*payload) if self._exchange else ()
             batch.origins[origin] = number
         elif kind == REMOTE:
             yield from self._add_remote(batch, origin, request)
@@ -251,13 +256,14 @@ class Batches:
         self.waiting += ordered
 
     def _merge_of(self, request: Request) -> Merge:
-        source, *payload = request.payload
+        source, content, *_ = request.payload
         if source in self._merges:
             merge = self._merges.pop(source)[0]
         else:
             self._merges = dict(list(self._merges.items())[-MERGES_KEPT:])
+            first_us = content[0][TIMESTAMP] if request.kind == MERGE else 0
             memory = self._copy.scratch(), self._env.limits.history_bytes
-            merge = Merge(self._copy, *memory, source, request.since, payload[0][0][2] if request.kind == MERGE else 0)
+            merge = Merge(self._copy, *memory, source, request.since, first_us)
             self._env.host.count("log_incomplete_merges", not merge.is_complete)
         self._merges[source] = merge, 0
         return merge
@@ -284,7 +290,7 @@ class Batches:
         keys = [key for key in work.keys if key not in losing] if losing else work.keys
         later = self._later.meeting(keys, acknowledged, missed)
         if losing or later:
-            writes = [write for write in writes if write[2][0] not in losing]
+            writes = [write for write in writes if write[KEYS][0] not in losing]
             writes = self._later.on_top(writes, acknowledged, later) if later else writes
             work = self._executor.prepare_writes(writes)
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
@@ -312,9 +318,9 @@ class Batches:
         sets_deadline = self._env.commands.sets_deadline
         for command, asked_us in unlogged_commands(later, origin):
             if sets_deadline(command) and (again := self._executor.prepare(command, 2, asked_us // 1000)).keys:
-                own = [write for write in writes if write[2][0] == again.keys[0]]
+                own = [write for write in writes if write[KEYS][0] == again.keys[0]]
                 # A change of the deadline that is in the log has found the key, so it is the later one.
-                if own and not any(sets_deadline(write[3]) for write in own) and batch.admits(again):
+                if own and not any(sets_deadline(write[COMMAND]) for write in own) and batch.admits(again):
                     batch.add(again, origin, number, asked_us, BLIND_REPLY, AT_ONE)
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
@@ -328,11 +334,11 @@ class Batches:
             yield from merge.look_up(timestamps)
             self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
             for key, timestamp in timestamps.items():
-                if own := merge.winning([write for write in writes if write[2][0] == key], {key: timestamp}):
+                if own := merge.winning([write for write in writes if write[KEYS][0] == key], {key: timestamp}):
                     batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
         else:
             operations, present = payload
-            yield from merge.look_up(key for operation in operations for write in operation[4] for key in write[2])
+            yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
             for operation in operations:
                 if not merge.has(operation):
                     writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
@@ -374,15 +380,15 @@ class Batches:
         because the merge rules would take that for an overwrite."""
         datastore, later = self._copy.datastore, set[bytes]()
         for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
-            keys = [key for write in work.writes for key in write[2]]
-            command = work.writes[0][3] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
+            keys = [key for write in work.writes for key in write[KEYS]]
+            command = work.writes[0][COMMAND] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
             if command and self._env.commands.may_hang(command):
                 parts = datastore.by_key(work.writes[0])
-                if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[0] == RELOAD for part in parts):
-                    written = [key for part in parts for key in part[2]]
+                if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[KIND] == RELOAD for part in parts):
+                    written = [key for part in parts for key in part[KEYS]]
                     work.writes = yield from datastore.values(written, False, self._env.wall_ms())
                     yield from datastore.verify()
-            later.update(keys if all(write[2] for write in work.writes) else [ALL_KEYS])
+            later.update(keys if all(write[KEYS] for write in work.writes) else [ALL_KEYS])
 
     def _run(self, batch: Batch) -> Job[None]:
         env, copy = self._env, self._copy
@@ -486,4 +492,4 @@ def _acknowledgement(origin: int, blind: Request) -> Acknowledgement:
 
 
 def _keys_of(writes: Iterable[Write]) -> Iterator[bytes]:
-    return (key for write in writes for key in write[2])
+    return (key for write in writes for key in write[KEYS])

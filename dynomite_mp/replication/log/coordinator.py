@@ -15,6 +15,7 @@ Invariants:
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from dynomite_mp.protocol.log.entries import KEYS
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -198,7 +199,7 @@ class Coordinator:
         unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
         if not (has_no_data or self._env.limits.reads_remote):
             return
-        held = {key for run in self.outbox.runs() for write in run.payload for key in write[2]}
+        held = {key for run in self.outbox.runs() for write in run.payload for key in write[KEYS]}
         being_read: set[bytes] = set()
         for pending in self._stream.sent.values():  # the next leader gets these again
             (being_read if pending.kind == READ else held).update(forwarding.keys_of(pending))
@@ -208,10 +209,10 @@ class Coordinator:
             if not held.isdisjoint(keys) or (unsent[0].kind == WRITE and not being_read.isdisjoint(keys)):
                 held.update(keys)
                 waiting.append(unsent.popleft())
-            elif forwarding.stand_in(unsent[0], keys, has_no_data):
+            elif forwarding.fail_over(unsent[0], keys, has_no_data):
                 unsent.popleft()
                 self._set_in_sync(self.in_sync)  # after a write, no replica here may answer reads
-            elif has_no_data and keys and forwarding.has_stand_in:  # it holds up only the requests for its keys
+            elif has_no_data and keys and forwarding.can_fail_over:  # it holds up only the requests for its keys
                 held.update(keys)
                 waiting.append(unsent.popleft())
             else:
@@ -285,7 +286,7 @@ class Coordinator:
         if status is None:
             self._set_in_sync(() if filling else self.in_sync)
             stream.set_leader("", 0)
-            if self._is_sole_elsewhere and not statuses and self.forwarding and self.forwarding.has_stand_in:
+            if self._is_sole_elsewhere and not statuses and self.forwarding and self.forwarding.can_fail_over:
                 self._withdraw_sent()
             self._leaderless_ms = self._env.now_ms if self._leaderless_ms is None else self._leaderless_ms
             return

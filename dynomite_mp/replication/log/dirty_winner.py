@@ -63,11 +63,11 @@ class InterimLeader(Leader):
         return self._source.next_job()
 
 
-def lacks_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
+def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
     """Return whether a key that is dirty since a committed entry should still exist, as far as the log tells."""
     deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit}
     if ALL_KEYS in deadlines:
-        return (yield from _lacks_renewed_keys(copy, commit, commands, now_ms))
+        return (yield from _misses_renewed_keys(copy, commit, commands, now_ms))
     deadlines = {key: deadline for key, deadline in deadlines.items() if not key.startswith(RESERVED)}
     for page in copy.log.pages(copy.clean) if deadlines else ():
         for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
@@ -79,7 +79,7 @@ def lacks_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) 
     return any(not 0 < deadline <= now_ms for deadline in deadlines.values())
 
 
-def _lacks_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
+def _misses_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
     """The record has not kept which keys are dirty. A key must still exist if its last write has set a later deadline
     or removed one. Any other write may have deleted it."""
     if copy.datastore.evicts:

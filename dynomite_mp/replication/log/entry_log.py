@@ -12,7 +12,7 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import RESERVED, SEQ_BITS, START, Entry, Position, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, SEQ_BITS, START, Entry, Position, entry_of
 from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
@@ -205,7 +205,7 @@ class EntryLog:
                 rows |= dict.fromkeys([ALL_KEYS] if has_note else entry.absent, Change(entry.seq, 0))
                 for _, _, timestamp, _, writes, _ in entry.operations:
                     change = Change(entry.seq, timestamp)
-                    rows |= {key: change for write in writes for key in write[2] or (ALL_KEYS,)}
+                    rows |= {key: change for write in writes for key in write[KEYS] or (ALL_KEYS,)}
             span, rows = changes.span, self._with_marks(page, rows) if page[-1].clock else rows
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, RELOAD, Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, KIND, RELOAD, WRITES, Entry
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
@@ -141,7 +141,7 @@ class Follower:
 
     def _is_recovering(self) -> bool:
         copy = self._copy
-        has_doubts = bool(copy.dirty) or copy.has_moved_keys or bool(copy.expired_ms) or bool(copy.lacks_evicted_keys)
+        has_doubts = bool(copy.dirty) or copy.has_moved_keys or bool(copy.expired_ms) or bool(copy.misses_evicted_keys)
         return has_doubts or self._hand_over is not None or not self._copier.is_idle
 
     def _recovery_job(self) -> Job[None] | None:
@@ -177,7 +177,7 @@ class Follower:
             copy.promise(may_have_evicted=True)
         if copier.goal is Goal.EVICTED and not self.may_reload:
             copier.stop()
-        if copy.lacks_evicted_keys and copier.goal is Goal.NONE and self.may_reload:
+        if copy.misses_evicted_keys and copier.goal is Goal.NONE and self.may_reload:
             copier.start(Goal.EVICTED, [Pass()])
         if copier.is_done:
             return self._finish()
@@ -344,9 +344,9 @@ class Follower:
         """RENAME may have read a key that is not yet copied, and the scan does not list its target. Unlike a sync, this
         replica has executed the write, because it can be elected and must then have whole transactions."""
         for entry in entries:
-            writes = (write for operation in entry.operations for write in operation[4] if len(write[2]) > 1)
+            writes = (write for operation in entry.operations for write in operation[WRITES] if len(write[KEYS]) > 1)
             parts = (part for write in writes for part in self._copy.datastore.by_key(write))
-            if keys := [part[2][0] for part in parts if part[0] == RELOAD]:
+            if keys := [part[KEYS][0] for part in parts if part[KIND] == RELOAD]:
                 self._copy.mark_dirty(keys, entry.seq)
 
     def _note_commit(self) -> None:

@@ -18,8 +18,12 @@ from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     CANCELLED,
+    COMMAND,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
+    SOURCE,
+    WRITES,
     Entry,
     Operation,
     Write,
@@ -119,7 +123,7 @@ class HandOver:
         self._flying_bytes -= pending.size_bytes
         if self._copy.has_position:  # else the datastore does not have the whole values
             operations = pending.payload[1]
-            unknown = (key for operation in operations for write in operation[4] for key in write[2])
+            unknown = (key for operation in operations for write in operation[WRITES] for key in write[KEYS])
             self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
 
     def _stored(self, pending: Pending, reply: bytes | None) -> None:
@@ -149,9 +153,9 @@ class HandOver:
         self._read = page[-1].seq if page else self._read
         for entry in page or ():
             if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
-                self._written |= {key: one[2] for one in operations for write in one[4] for key in write[2]}
+                self._written |= {key: one[2] for one in operations for write in one[4] for key in write[KEYS]}
                 payload = self._source, operations, entry.present
-                size = sum(WRITE_BYTES + len(write[3]) for one in operations for write in one[4])
+                size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[4])
                 fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))
                 self._flying_bytes += size
                 self._entries.take(fresh[-1])
@@ -217,10 +221,10 @@ def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
 def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:
     """Return the payload of a VALUES request that leaves the leader's keys alone."""
     writes = existing(datastore, values)
-    return source, writes, {write[2][0]: 0 for write in writes}, True
+    return source, writes, {write[KEYS][0]: 0 for write in writes}, True
 
 
 def _whole(operation: Operation) -> Operation:
     """With its writes, if a merge has put them aside because restated values had their effect."""
-    kind, _, keys, _, kept, _ = operation[4][0]
-    return (*operation[:4], unpack(kept), operation[5]) if kind == CANCELLED and not keys else operation
+    kind, _, keys, _, kept, _ = operation[WRITES][0]
+    return (*operation[:4], unpack(kept), operation[SOURCE]) if kind == CANCELLED and not keys else operation

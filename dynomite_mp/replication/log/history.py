@@ -15,14 +15,23 @@ from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     CANCELLED,
+    COMMAND,
     CREATE,
+    DATABASE,
+    DEADLINE,
     EXPECT,
+    KEYS,
+    KIND,
     MODIFY,
     NO_DEADLINE,
+    NUMBER,
+    ORIGIN,
     OVERWRITE,
     PUBLISHED,
     REPLAY,
     RESTATE,
+    TIMESTAMP,
+    WRITES,
     Entry,
     Operation,
     Write,
@@ -71,10 +80,10 @@ class StoredReplies:
             if at:
                 yield from self._copy.datastore.pause()
             for operation in (operation for entry in page for operation in entry.operations):
-                if operation[0] == origin:
-                    found[operation[1]] = operation
-                elif operation[4] and operation[4][0][0] == RESTATE:
-                    _forget_restated(found, {write[2][0] for write in operation[4]})
+                if operation[ORIGIN] == origin:
+                    found[operation[NUMBER]] = operation
+                elif operation[WRITES] and operation[WRITES][0][KIND] == RESTATE:
+                    _forget_restated(found, {write[KEYS][0] for write in operation[WRITES]})
             scan.seq = page[-1].seq
         return found[number][3] if number in found else None
 
@@ -91,7 +100,7 @@ class StoredReplies:
 
 def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
     """A new leader may have lacked the effect of these operations, so their replies may not hold."""
-    for number in [number for number, one in found.items() if any(not keys.isdisjoint(write[2]) for write in one[4])]:
+    for number in [at for at, one in found.items() if any(not keys.isdisjoint(write[KEYS]) for write in one[WRITES])]:
         del found[number]
 
 
@@ -152,20 +161,21 @@ class Merge:
             insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
                 self._oldest_us = timestamp
-            if writes and writes[0][0] == RESTATE:
-                keys = {write[2][0] for write in writes}
+            if writes and writes[0][KIND] == RESTATE:
+                keys = {write[KEYS][0] for write in writes}
                 for own, last in entry.origins.items():
                     self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
             if timestamp < self._concurrent_us and source != self._source:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
-                if write[3] and not write[2]:
+                if write[COMMAND] and not write[KEYS]:
                     self._emptied.update(self._copy.datastore.emptied_by(write))
-                for key in write[2] if write[0] < PUBLISHED else ():
+                for key in write[KEYS] if write[KIND] < PUBLISHED else ():
                     is_merged = source == self._source
                     if is_merged and not self._since:
                         self._merged.add(key)
-                    note = pack((timestamp, write, is_merged, write[0] == MODIFY and not (is_merged or key in absent)))
+                    needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
+                    note = pack((timestamp, write, is_merged, needs_value))
                     if history := self._loaded.get(key):
                         history.conflicts.note(timestamp, write, is_merged)
                         self._loaded_bytes += NOTE_BYTES + len(note)
@@ -195,13 +205,13 @@ class Merge:
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
         """A SET NX goes underneath the leader's increments. That is wrong if those had built on an older value."""
-        key = write[2][0]
+        key = write[KEYS][0]
         if (history := self._history_of(key)) and history.existed:
-            if write[0] == OVERWRITE:
+            if write[KIND] == OVERWRITE:
                 self._is_unshared[key] = False
             elif key not in present:
                 self._is_unshared.setdefault(key, True)
-            if self._is_unshared.get(key) and write[0] == CREATE:
+            if self._is_unshared.get(key) and write[KIND] == CREATE:
                 return self._copy.datastore.conflicts()
         return self._conflicts_of(key)
 
@@ -211,17 +221,17 @@ class Merge:
 
     def has(self, operation: Operation) -> bool:
         """Whether the request was executed on both sides, because its coordinator sent it again."""
-        numbers = self._requests.get(operation[0], ())
-        is_shared = (at := bisect_left(numbers, operation[1])) < len(numbers) and numbers[at] == operation[1]
-        for write in operation[4] if is_shared else ():
-            self._shared.setdefault(write[3], []).append(operation[2])
+        numbers = self._requests.get(operation[ORIGIN], ())
+        is_shared = (at := bisect_left(numbers, operation[NUMBER])) < len(numbers) and numbers[at] == operation[NUMBER]
+        for write in operation[WRITES] if is_shared else ():
+            self._shared.setdefault(write[COMMAND], []).append(operation[TIMESTAMP])
         return is_shared
 
     def _has_effect(self, operation: Operation) -> bool:
         """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
         origin, number = operation[:2]
         return any(
-            origin == own and number in numbers and all(keys.issuperset(write[2]) for write in operation[4])
+            origin == own and number in numbers and all(keys.issuperset(write[KEYS]) for write in operation[WRITES])
             for own, numbers, keys in self._restated
         )
 
@@ -230,25 +240,26 @@ class Merge:
     ) -> tuple[list[Write], list[bytes]]:
         """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
-            return [(CANCELLED, 0, (), b"", pack(operation[4]), 0)], []
+            return [(CANCELLED, 0, (), b"", pack(operation[WRITES]), 0)], []
         writes: list[Write] = []
         wanted: list[bytes] = []
         replays: dict[tuple[bytes, ...], list[Write]] = {}
-        for write in (write for write in operation[4] if write[0] == REPLAY):
-            replays.setdefault(write[2], []).append(write)
-        for write in (part for whole in operation[4] for part in self._copy.datastore.by_key(whole)):
-            keys = write[2]
-            if write[0] == OVERWRITE and keys and self._is_outdated(keys[0], operation[2]):
+        for write in (write for write in operation[WRITES] if write[KIND] == REPLAY):
+            replays.setdefault(write[KEYS], []).append(write)
+        for write in (part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole)):
+            keys = write[KEYS]
+            if write[KIND] == OVERWRITE and keys and self._is_outdated(keys[0], operation[TIMESTAMP]):
                 continue
-            is_late = write[0] == OVERWRITE and keys in replays
-            deadline = write[5] if write[0] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
-            merged = self._rules_for(write, present).merge(operation[2], write, deadline, now_ms) if keys else []
+            is_late = write[KIND] == OVERWRITE and keys in replays
+            deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
+            when = operation[TIMESTAMP]
+            merged = self._rules_for(write, present).merge(when, write, deadline, now_ms) if keys else []
             if merged is None:
                 wanted += keys
             else:
-                repeated = self._repeated(replays.pop(keys, ()), operation[2]) if merged and is_late else []
+                repeated = self._repeated(replays.pop(keys, ()), operation[TIMESTAMP]) if merged and is_late else []
                 writes += [*merged[:1], *repeated, *merged[1:]]
-                if merged and write[0] == OVERWRITE and keys[0] in self._was_here:
+                if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
         return writes, wanted
 
@@ -257,8 +268,8 @@ class Merge:
         do not repeat, because the leader has not executed them since the logs diverged."""
         found, seen = list[Write](), Counter[bytes]()
         for write in replays:
-            seen[write[3]] += 1
-            if seen[write[3]] > sum(when > timestamp for when in self._shared.get(write[3], ())):
+            seen[write[COMMAND]] += 1
+            if seen[write[COMMAND]] > sum(when > timestamp for when in self._shared.get(write[COMMAND], ())):
                 found.append(write)
         return found
 
@@ -267,8 +278,9 @@ class Merge:
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
         losing.update(filter(self._was_here.get, timestamps))
-        losing.update(write[2][0] for write in writes if write[1] in self._emptied and not timestamps[write[2][0]])
-        return [write for write in writes if write[2][0] not in losing]
+        emptied = (write[KEYS][0] for write in writes if write[DATABASE] in self._emptied)
+        losing.update(key for key in emptied if not timestamps[key])
+        return [write for write in writes if write[KEYS][0] not in losing]
 
     def _is_outdated(self, key: bytes, timestamp: int) -> bool:
         """Whether the leader's side may have written the key later, in an entry that its log does not have. A write

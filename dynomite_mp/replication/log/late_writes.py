@@ -13,7 +13,7 @@ from itertools import chain, repeat
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts
-from dynomite_mp.protocol.log.entries import OVERWRITE, Write, entry_of
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, KEYS, KIND, OVERWRITE, Write, entry_of
 from dynomite_mp.protocol.log.messages import WRITE
 from dynomite_mp.protocol.log.records import Asked, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
@@ -61,7 +61,7 @@ class MissedWrites:
             for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, ()))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
-                replaced = keys.intersection(key for write in writes if write[0] == OVERWRITE for key in write[2])
+                replaced = keys.intersection(key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 
@@ -106,7 +106,7 @@ class LaterWrites:
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, or if its database was flushed later."""
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
-        newest = {write[2][0]: write for write in writes}
+        newest = {write[KEYS][0]: write for write in writes}
         conflicts: dict[bytes, Conflicts] = {}
         flushed: set[int] = set()
         entries = (entry_of(packed) for one in later for packed in self._copy.log.read(one.seq, 0))
@@ -114,14 +114,14 @@ class LaterWrites:
             if own == acknowledged.origin or not acknowledged.precedes(when, reply == BLIND_REPLY):
                 continue
             for part in (part for whole in effects for part in datastore.by_key(whole)):
-                if part[2] and part[2][0] in newest:
-                    conflicts.setdefault(part[2][0], datastore.conflicts()).note(when, part, False)
-                elif part[3] and not part[2]:
-                    flushed.add(part[1])
-        found = [write for write in writes if write[2][0] not in conflicts]
+                if part[KEYS] and part[KEYS][0] in newest:
+                    conflicts.setdefault(part[KEYS][0], datastore.conflicts()).note(when, part, False)
+                elif part[COMMAND] and not part[KEYS]:
+                    flushed.add(part[DATABASE])
+        found = [write for write in writes if write[KEYS][0] not in conflicts]
         for key, rules in conflicts.items():
             found += rules.merge(acknowledged.earliest_us, newest[key], 0, now_ms) or ()
-        return [write for write in found if write[1] not in flushed]
+        return [write for write in found if write[DATABASE] not in flushed]
 
 
 def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:

@@ -38,7 +38,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.copy import Source
-from dynomite_mp.replication.datacenters.exchange import Exchange
+from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batch import Answer, Batch, Unanswered
 from dynomite_mp.replication.log.batches import Batches
@@ -70,7 +70,7 @@ class Leader:
         self._copy = copy
         self.term = term
         self.is_elected = role_of(term) is Role.LEADER
-        self.exchange = Exchange(env, shard, copy) if env.remote and self.is_elected else None
+        self.exchange = Peering(env, shard, copy) if env.remote and self.is_elected else None
         self._batches = Batches(env, copy, term, self.exchange)
         self._followers = {member: Progress(env.now_ms) for member in shard.members if member != env.me}
         self._first = 0  # its first entry; 0 until that is made
@@ -163,7 +163,7 @@ class Leader:
             return self._before_clients(job)
         return self._execute(self._batches.execute()) if self._batches.waiting else None
 
-    def _remote_job(self, exchange: Exchange) -> Job[None] | None:
+    def _remote_job(self, exchange: Peering) -> Job[None] | None:
         if (origins := exchange.new_origins()) is not None:
             self._copy.origins = self._copy.origins_with((origins,))
             return self._restate()
@@ -185,7 +185,7 @@ class Leader:
             if has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
                 yield from self._rebase()
             if self.exchange is not None:
-                yield from self.exchange.begin(has_lost_position=has_lost_position, may_lack_entries=self.is_unclean)
+                yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)
             yield from self._restate()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last

@@ -29,7 +29,7 @@ from dynomite_mp.datastore.interface import (
     Job,
     JournalledRecord,
 )
-from dynomite_mp.protocol.log.entries import RESERVED, RESET, START, Entry, Position, Write, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
@@ -157,14 +157,14 @@ class LocalCopy:
         return self.contents < LOST
 
     @property
-    def lacks_evicted_keys(self) -> bool:
+    def misses_evicted_keys(self) -> bool:
         """Whether keys may be missing, although clients may now rely on all of them."""
         return self.ballot.may_have_evicted and not self.datastore.evicts
 
     @property
-    def may_lack_keys(self) -> bool:
+    def may_miss_keys(self) -> bool:
         """Such a replica answers no reads, and leads only until a follower can take over."""
-        return bool(self.expired_ms) or self.lacks_evicted_keys
+        return bool(self.expired_ms) or self.misses_evicted_keys
 
     @property
     def clean(self) -> int:
@@ -320,20 +320,20 @@ class LocalCopy:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
         self.may_be_outdated |= bool(self.remains)
-        if self._has_other_address and self._lacks_acknowledged:
+        if self._has_other_address and self._misses_acknowledged:
             log.warning("shard %s: `servers` has changed, and this datastore lacks the replica's writes", self.name)
             self.promise(has_other_datastore=True)
         if self.contents is not Contents.UNKNOWN:
             yield from self.save()
 
     @property
-    def _lacks_acknowledged(self) -> bool:
+    def _misses_acknowledged(self) -> bool:
         return (max(self.position, self.reach) if self.has_position else START) < self.ballot.floor
 
     @property
     def has_keys_elsewhere(self) -> bool:
         """Whether the former datastore may still have its keys. A leader without them would later overwrite those."""
-        return self.ballot.has_other_datastore and self._lacks_acknowledged
+        return self.ballot.has_other_datastore and self._misses_acknowledged
 
     @property
     def _has_other_address(self) -> bool:
@@ -450,11 +450,11 @@ class LocalCopy:
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
         """Takes the values of the end of this log. Returns the keys that the datastore has refused."""
         term, seq = self.log.term, self.log.last
-        keys = [key for write in writes for key in write[2]] if self.has_position or self.dirty else []
+        keys = [key for write in writes for key in write[KEYS]] if self.has_position or self.dirty else []
         refused: Dirty = {}
         for part, is_whole in in_transactions(writes):
             if self.has_position:
-                self.mark_dirty((key for write in part for key in write[2]), seq + 1)
+                self.mark_dirty((key for write in part for key in write[KEYS]), seq + 1)
                 self.contents = self.contents if is_whole else Contents.MIXED
             entry = Entry(term, seq, 0, [(0, 0, 0, None, part, 0)])
             applied = yield from self.datastore.apply([entry], (), self.record(term, seq, (), self.origins), False)

@@ -41,8 +41,8 @@ class Pace:
         if now_ms < self._stepped_ms + CLOCK_SAMPLES * beat_ms:
             peers.note_awaited(peers.hears_directly)
         before, self._told = self._told, (peers.hears, peers.hears_directly, standing_of(statuses), self._offset_us)
-        has_news = before != self._told
-        peers.changes += has_news
+        is_new = before != self._told
+        peers.changes += is_new
         overdue = self._overdue(now_ms)
         awaited = peers.awaited.union(overdue, peers.relays, peers.doubted)
         targets, probed = [], []
@@ -50,13 +50,13 @@ class Pace:
             is_probed = member in awaited
             if peer.is_slow and not is_probed:
                 # A partition seldom affects one peer alone. And frequent news would pass for answers to lost probes.
-                is_alert = bool(overdue) or (has_news and now_ms < peer.told_ms + peer.silence_ms)
+                is_alert = bool(overdue) or (is_new and now_ms < peer.told_ms + peer.silence_ms)
                 is_probed = self._needs_probe(peer, now_ms, is_alert=is_alert)
             if is_probed and peer.is_current and now_ms >= peer.probed_ms + DUE * beat_ms:
                 patience = DUE if member in peers.doubted else ANSWER
                 peer.probed_ms, peer.answer_ms = now_ms, min(peer.answer_ms, now_ms + patience * beat_ms)
                 probed.append(member)
-            elif peer.is_slow and not (has_news or member in peers.probers or now_ms >= peer.told_ms + SLOW * beat_ms):
+            elif peer.is_slow and not (is_new or member in peers.probers or now_ms >= peer.told_ms + SLOW * beat_ms):
                 continue
             targets.append(member)
         peers.awaited.clear()

@@ -107,13 +107,13 @@ class Peers:
         """The shards with a new status or route, until the coordinators have seen it."""
         self.changes = 0
         """Rises with each change of a route or a status, apart from the progress of replicas that have a leader."""
-        self._has_news = False
+        self._has_changed = False
 
     def note_link(self, member: str, is_linked: bool, has_ended: bool, now_ms: float) -> None:
         peer = self.all[member]
         if peer.is_linked and not is_linked:
             peer.heard_ms = peer.heard_directly_ms = peer.busy_until_ms = -math.inf
-            peer.is_slow, self._has_news = False, True
+            peer.is_slow, self._has_changed = False, True
             if not peer.is_remote:  # only nodes of one datacenter elect each other
                 peer.breaks_ms.append(now_ms)
         peer.is_linked, peer.has_ended = is_linked, has_ended
@@ -159,7 +159,7 @@ class Peers:
         peer.statuses = {shard: known(Status, fields) for shard, fields in heartbeat.statuses.items()}
         peer.is_slow = peer.is_slow and self._me in peer.hears_directly
         peer.standing = heartbeat.boot, peer.hears, peer.hears_directly, standing_of(peer.statuses)
-        self._has_news |= peer.standing != before
+        self._has_changed |= peer.standing != before
         return peer.standing != before or self.routes.get(member) != member
 
     def note_own_jump(self, by_us: int) -> None:
@@ -180,8 +180,8 @@ class Peers:
         before = self.hears, self.hears_directly
         self.hears, self.hears_directly = tuple(hears), tuple(hears_directly)
         has_changed = before != (self.hears, self.hears_directly)
-        if has_changed or self._has_news:
-            self._has_news = False
+        if has_changed or self._has_changed:
+            self._has_changed = False
             self._find_routes()
         return has_changed
 

@@ -104,7 +104,7 @@ class NoteKind(IntEnum):
     OVERWRITE = 1  # it replaces the key's earlier writes and overwrites, unless their clocks are later
     TAKEN_VALUE = 2  # this and the next kinds replace the key's earlier note of the same kind
     SENT_VALUE = 3
-    WISH = 4
+    VALUE_REQUEST = 4
 
 
 Note = tuple[bytes, NoteKind, int, int, bytes]

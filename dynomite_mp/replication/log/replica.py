@@ -34,7 +34,7 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
-from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, lacks_values
+from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values
 from dynomite_mp.replication.log.election import (
     Verdict,
     awaited,
@@ -147,7 +147,7 @@ class Replica(Jobs):
     def _handicap(self) -> Handicap:
         if self.copy.expired_ms or self._clock_error_us > 0:
             return Handicap.EXPIRED_EARLY
-        is_fit = self.copy.datastore.has_room and not self.copy.lacks_evicted_keys
+        is_fit = self.copy.datastore.has_room and not self.copy.misses_evicted_keys
         return Handicap.NONE if is_fit else Handicap.LITTLE_ROOM
 
     @property
@@ -180,7 +180,7 @@ class Replica(Jobs):
             return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
         if not self._is_connected:
             return "the datastore is not connected"
-        if self.copy.lacks_evicted_keys and isinstance(self.role, Follower) and not self.role.may_reload:
+        if self.copy.misses_evicted_keys and isinstance(self.role, Follower) and not self.role.may_reload:
             return "it may lack evicted keys, and waits for a replica that has them; start all nodes"
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
             return own
@@ -507,7 +507,7 @@ class Replica(Jobs):
             if self.role.is_elected and any(status.leader == me != one for one, status in statuses.items()):
                 self._election.epochs = 0
             is_whole = self.copy.contents is not Contents.UNKNOWN and bool(self.role.readable)
-            self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_lack_keys))
+            self._set_readable(is_whole and not (self._clock_error_us or self.copy.may_miss_keys))
             others = filter(self._env.peers.is_current, self.role.in_sync[1:])
             successors = (statuses[one] for one in others if self._evicts or not statuses[one].may_have_evicted)
             self.copy.datastore.yield_when_full(any(_is_fit(one, Handicap.NONE) for one in successors))
@@ -545,20 +545,20 @@ class Replica(Jobs):
         """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to
         its highest reading may be missing, until they are reloaded or that time has come."""
         copy, now_ms, error_us = self.copy, self._env.wall_ms(), self._env.clock_error_us()
-        is_news = self._noted_jumps != self._env.clock_jumps or (error_us and not self._clock_error_us)
+        is_update = self._noted_jumps != self._env.clock_jumps or (error_us and not self._clock_error_us)
         if bool(error_us) != bool(self._clock_error_us):
             self._clock_error_us = error_us
             (log.error if error_us else log.info)("shard %s: %s", self.shard.name, self.trouble or "the clock is right")
         self._clock_error_us, copy.clock_ms = error_us, now_ms
         if self._env.stepped_back_from_ms:
             copy.note_early_expiry(self._env.stepped_back_from_ms)
-        if (error_us or is_news) and copy.datastore.counts_by_node_clock:
+        if (error_us or is_update) and copy.datastore.counts_by_node_clock:
             copy.note_early_expiry(UNLIMITED)
         if 0 < copy.expired_ms < now_ms and not error_us:
             copy.expired_ms, self._env.has_update = 0, True
         if error_us or copy.expired_ms:
             self._set_readable(False)
-        if is_news:  # the node may stop before its datastore takes another record
+        if is_update:  # the node may stop before its datastore takes another record
             self._noted_jumps = self._env.clock_jumps
             self._tasks.append(self._after_jump())
             copy.note_jump(max(now_ms, self._env.stepped_back_from_ms))
@@ -612,7 +612,7 @@ class Replica(Jobs):
             self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
             self.role.leader_has_evicted = bool(status.may_have_evicted)
             self.role.may_reload = not status.may_have_evicted or self.has_no_whole_copy
-        is_trusted = not (self._clock_error_us or self.copy.may_lack_keys or self._is_stalled)
+        is_trusted = not (self._clock_error_us or self.copy.may_miss_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[1]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
@@ -651,7 +651,7 @@ class Replica(Jobs):
         fit = [one for one, status in statuses.items() if one != me and _is_fit(status, Handicap.LITTLE_ROOM)]
         if self.copy.expired_ms:
             return fit
-        if self.copy.lacks_evicted_keys and self.has_no_whole_copy:  # only a follower can reload its keys
+        if self.copy.misses_evicted_keys and self.has_no_whole_copy:  # only a follower can reload its keys
             return [one for one in fit if not statuses[one].handicap]
         return [one for one in fit if statuses[one].may_have_evicted is False]
 
@@ -741,7 +741,7 @@ class Replica(Jobs):
                 if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
-                    self._tasks.append(self._report_lacking_values(commit[1]))
+                    self._tasks.append(self._report_missing_values(commit[1]))
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
@@ -764,8 +764,8 @@ class Replica(Jobs):
         is_empty = own.position == START and not (own.is_dirty or own.remains) and own.contents != Contents.UNKNOWN
         return is_empty and has_generation(self._env.me) and not (self._env.remote or self._env.limits.is_cache)
 
-    def _report_lacking_values(self, commit: int) -> Job[None]:
-        if (yield from lacks_values(self.copy, commit, self._host.commands, self._env.wall_ms())):
+    def _report_missing_values(self, commit: int) -> Job[None]:
+        if (yield from misses_values(self.copy, commit, self._host.commands, self._env.wall_ms())):
             self.copy.promise(has_lost_writes=True)
 
     def _set_role(self, role: Leader | Follower | None) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.entries import COMMAND, unpack
 from dynomite_mp.protocol.log.messages import Contents, Fetch, Part, Receipt, known
 from dynomite_mp.protocol.log.moves import Declined, PartReceipt, Pull, Pulled, PulledPart
 from dynomite_mp.protocol.log.packing import pack
@@ -85,7 +85,7 @@ class Answers:
         channel = pull.shard, VALUES
 
         def send(part: Pulled) -> None:
-            size_bytes = sum(map(len, part.entries)) + sum(len(write[3]) for write in part.writes or ())
+            size_bytes = sum(map(len, part.entries)) + sum(len(write[COMMAND]) for write in part.writes or ())
             if not (part.part or part.has_more or size_bytes > self._whole_bytes):
                 self._send(address, part)
                 return

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import Position
+from dynomite_mp.protocol.log.entries import COMMAND, Position
 from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
@@ -227,7 +227,7 @@ class Intake:
         if pulled.entries or pulled.writes:
             self.prepared = None
         if pulled.writes and self._map.rate:
-            cost_bytes = sum(len(write[3]) + KEY_BYTES for write in pulled.writes)
+            cost_bytes = sum(len(write[COMMAND]) + KEY_BYTES for write in pulled.writes)
             self._page_ms = max(self._page_ms, now_ms - FOLLOW_MS) + 1000 * cost_bytes / self._map.rate
         may_go_on = now_ms >= self._page_ms and not self._is_full
         if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):

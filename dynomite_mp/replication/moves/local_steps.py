@@ -134,7 +134,7 @@ class LocalSteps:
         return bool(self._cleaning or self._returning or self._old_writes or (self._intake and self._intake.ranges))
 
     @property
-    def _lacks_log(self) -> bool:
+    def _has_no_log(self) -> bool:
         stored = self._store.stored
         has_replicas = stored.map is not None and stored.id in stored.map.voters and stored.map.layout.has_log
         return has_replicas and self._host.log is None
@@ -408,7 +408,7 @@ class LocalSteps:
 
     def report(self, reports: Mapping[str, Report | None]) -> Report:
         stored, replicas, intake = self._store.stored, self._replicas, self._intake
-        if self._lacks_log:
+        if self._has_no_log:
             return Report(waits_for="it does not run the replication log", has_failed=True)
         report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
         report = report._replace(incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.entries import WRITES, unpack
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.records import Request
@@ -118,5 +118,5 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
         return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0)
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0)
-    writes = [write for operation in operations for write in operation[4]]
+    writes = [write for operation in operations for write in operation[WRITES]]
     return Request(number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), 0, 0)

@@ -22,9 +22,12 @@ from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
     RELOAD,
     RESERVED,
     RESTATE,
+    SOURCE,
+    WRITES,
     Operation,
     unpack,
 )
@@ -71,7 +74,7 @@ def _origin_of(*names: object) -> int:
 
 
 def _owned(operation: Operation, owns: Callable[[bytes], bool]) -> Operation:
-    return (*operation[:4], [write for write in operation[4] if owns(write[2][0])], operation[5])
+    return (*operation[:4], [write for write in operation[WRITES] if owns(write[KEYS][0])], operation[SOURCE])
 
 
 def _records_in(records: Records) -> Iterator[list[bytes]]:
@@ -110,7 +113,7 @@ class OldWrites:
             writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, self._host.wall_us() // 1000)
             yield from self._store.verify()
             writes = writes if has_position else existing(self._store, writes)  # the keys may be lost, and not deleted
-            operations = [(origin, at + 1, self._whole[one[2][0]] + 1, None, [one], AT_QUORUM) for one in writes]
+            operations = [(origin, at + 1, self._whole[one[KEYS][0]] + 1, None, [one], AT_QUORUM) for one in writes]
             self._file.append([pack((origin, at + 1, operations, {}))])
         for name in self._former:
             for page in _records_in(self._host.disk(name).records("outbox")):
@@ -150,11 +153,11 @@ class OldWrites:
         for own, request, timestamp, reply, writes, source in operations:
             if timestamp <= self._map.switched_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 continue
-            parts = [one for whole in writes if whole[0] < RESTATE for one in self._store.by_key(whole) if one[2]]
+            parts = [one for whole in writes if whole[0] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
             for kind, _, (key, *_), *_ in parts:
                 if kind == RELOAD or key in self._whole:
                     self._whole[key] = max(timestamp, self._whole.get(key, 0))
-            if parts := [one for one in parts if one[2][0] not in self._whole]:
+            if parts := [one for one in parts if one[KEYS][0] not in self._whole]:
                 found.append((own, request, timestamp, reply, parts, source))
         if found:
             self._file.append([pack((origin, number, found, present))])

@@ -17,7 +17,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job, owned_writes
 from dynomite_mp.datastore.redis.watches import FLUSH
-from dynomite_mp.protocol.log.entries import CANCELLED, Entry, Position, Write, entry_of
+from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, KEYS, KIND, WRITES, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.moves import Pull, Pulled
 from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -110,10 +110,10 @@ class Transfer:
         for part, _ in in_transactions(writes):
             applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, part, 0)])], (), RECORD, False)
             refused, refusal = refused | dict.fromkeys(applied.dirty), applied.refusal or refusal
-        keys = {key for write in writes for key in write[2]}
+        keys = {key for write in writes for key in write[KEYS]}
         self.dirty = {key: None for key in self.dirty if key not in keys} | refused
         self.copied_keys += len(keys)
-        self.copied_bytes += sum(len(write[3]) for write in writes)
+        self.copied_bytes += sum(len(write[COMMAND]) for write in writes)
         self.pager.note_refused(refused, refusal, were_portable=are_portable)
 
     def _own_flush(self, write: Write) -> list[Write]:
@@ -132,10 +132,10 @@ class Transfer:
         owns, writes = self._owns, list[Write]()
         if not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
             raise Interrupted("keys have expired early at the shard's leader")
-        for whole in (write for operation in entry.operations for write in operation[4]):
-            if whole[2]:
+        for whole in (write for operation in entry.operations for write in operation[WRITES]):
+            if whole[KEYS]:
                 writes += owned_writes(store, whole, owns)
-            elif whole[0] != CANCELLED:
+            elif whole[KIND] != CANCELLED:
                 writes += self._own_flush(whole)
         present = {key: deadline for key, deadline in entry.present.items() if owns(key)}
         absent = list(filter(owns, entry.absent))

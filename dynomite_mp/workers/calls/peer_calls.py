@@ -48,7 +48,7 @@ ASK_MS = 5000
 CONNECT_MS = 30_000  # a call may take an hour, but does not wait that long for a node that is down
 TICK_S = 0.010
 LOOK_AGAIN_S = 0.02
-CALLS, REQUESTS, NEWS = 0, 1, 2  # what a connection is for
+CALLS, REQUESTS, BROADCAST = 0, 1, 2  # what a connection is for
 
 Reply = tuple[bytes, ExtensionFields | None]
 Handler = Callable[..., Awaitable[Any]]
@@ -266,7 +266,7 @@ class PeerCalls:
 
     def is_up(self, address: str) -> bool:
         """Return whether a connection for calls or requests to this node is up."""
-        return any(link.is_up for (other, kind), link in self._links.items() if other == address and kind != NEWS)
+        return any(link.is_up for (other, kind), link in self._links.items() if other == address and kind != BROADCAST)
 
     def has_failed(self, address: str, kind: int) -> bool:
         """Return whether this connection was lost or refused, and has not come up since."""

@@ -137,10 +137,10 @@ class Listeners:
             (_refuse_tls if uses_tls else _refuse)(fd)
             return
         client = self._path.accept(fd, _text(address) or str(self.config.listen))
-        self._path.conversations.receive(client)
+        self._path.command_path.receive(client)
         if is_sentinel:
-            self._sessions.confine_to_sentinel(self._path.conversations.session_of(client))
-            self._path.conversations.follow(client)
+            self._sessions.confine_to_sentinel(self._path.command_path.session_of(client))
+            self._path.command_path.follow(client)
         self._gauges.count("client_connections_total")
         if uses_tls:
             client.accept_tls(SECURITY.from_client(self._on_handshake))
@@ -161,8 +161,8 @@ class Listeners:
             self._issuers[client] = fingerprint(chain[-1])
         field = USER_FIELDS.get(SECURITY.credentials.client_user)
         if field and (names := certificate_field(tls, field)):
-            self._sessions.log_in_by_certificate(self._path.conversations.session_of(client), names)
-            self._path.conversations.follow(client)
+            self._sessions.log_in_by_certificate(self._path.command_path.session_of(client), names)
+            self._path.command_path.follow(client)
 
     def _on_peer(self, fd: int, address: Any) -> None:
         conn = self._path.accept_peer(fd, _text(address), self._key)

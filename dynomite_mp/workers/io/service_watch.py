@@ -331,7 +331,7 @@ class ServiceWatch:
         for shard, coordinator in zip(node.shards, node.coordinators, strict=True):
             view = serving.view_with_log(shard, node.statuses(shard), linked, needs_quorum=needs_quorum)
             forwarding = coordinator.forwarding  # a sole replica fails over to another datacenter
-            fails_over = len(shard.members) == 1 and forwarding is not None and forwarding.has_stand_in
+            fails_over = len(shard.members) == 1 and forwarding is not None and forwarding.can_fail_over
             views.append(view._replace(is_served=True) if fails_over else view)
         return views
 

@@ -184,7 +184,7 @@ class IoWorker(Worker):
         self._node_slab = Slab.open(context.slab_name)
         self._relay = Relay(
             self._calls, [index for index in range(config.io_workers) if index != context.index],
-            lambda index, *news: self.proxies.io(index).news(*news), context.boot << CALL_ID_BITS,
+            lambda index, *broadcast: self.proxies.io(index).broadcast(*broadcast), context.boot << CALL_ID_BITS,
             lambda: self._node_slab.io_workers(ProcessState.STOPPED, ProcessState.BACKOFF, ProcessState.FAILED),
         )  # fmt: skip
         return self._relay
@@ -387,7 +387,7 @@ class IoWorker(Worker):
         """Pass a call to this node's replication process."""
         return self.proxies.replication.peer_call(call_id, address, payload)
 
-    def on_lane_empty(self, address: str, number: int) -> None:
+    def on_hints_empty(self, address: str, number: int) -> None:
         """Note that a replica in this datacenter has received the writes that it had missed."""
         self._mode.fanout.missed.delivered(address.encode(), number)
 
@@ -406,15 +406,15 @@ class IoWorker(Worker):
     def on_peer_answer(self, call_id: int, reply: bytes) -> None:
         self._broadcasts.answered(call_id, reply)
 
-    def on_news(self, sender: Endpoint, number: int, news: bytes) -> None:
-        self.proxies.io(sender.index).news_answer(number, self._broadcasts.hear(news))
+    def on_broadcast(self, sender: Endpoint, number: int, broadcast: bytes) -> None:
+        self.proxies.io(sender.index).broadcast_answer(number, self._broadcasts.hear(broadcast))
 
-    def on_news_answer(self, number: int, answer: bytes) -> None:
+    def on_broadcast_answer(self, number: int, answer: bytes) -> None:
         self._relay.heard(number, answer)
 
     def _note_older(self) -> None:
         has_older_near = any(link.is_older for link in self._mesh.links)
-        self._path.conversations.has_older_nodes = has_older_near or self._mode.mode.has_older_far
+        self._path.command_path.has_older_nodes = has_older_near or self._mode.mode.has_older_far
 
     def _on_peer_change(self, link: PeerLink) -> None:
         if link.is_for_primary:

@@ -39,7 +39,7 @@ from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_ORDERS,
     DNODE_VERSION_OURS,
     DNODE_VERSION_PLACES,
-    DNODE_VERSION_UNITS,
+    DNODE_VERSION_TRANSACTIONS,
 )
 from dynomite_mp.protocol.dnode.introduction import NONCE_BYTES, PING, Claim, Greeting, Refusal, greeting_in
 from dynomite_mp.protocol.dnode.questions import about_place, call_answered
@@ -298,7 +298,7 @@ class PeerLink:
             return False
         self._certificate, self._claim = PeerCertificate.of(conn.tls), Claim()
         SECURITY.check_transport(self._certificate)
-        if greeting is None and (self._identity.is_blank or conn.version_seen < DNODE_VERSION_UNITS):
+        if greeting is None and (self._identity.is_blank or conn.version_seen < DNODE_VERSION_TRANSACTIONS):
             self._identity.check(self._claim)
             return True
         self._hello = (greeting or Greeting()).challenge, os.urandom(NONCE_BYTES)
@@ -308,7 +308,7 @@ class PeerLink:
     def _go_up(self, conn: PeerOutConn) -> None:
         self.is_ours = conn.is_ours = conn.version_seen >= DNODE_VERSION_OURS
         self.knows_places = conn.version_seen >= DNODE_VERSION_PLACES
-        self.is_older = conn.version_seen < DNODE_VERSION_UNITS
+        self.is_older = conn.version_seen < DNODE_VERSION_TRANSACTIONS
         conn.takes_batches = conn.version_seen >= DNODE_VERSION_BATCHES
         conn.takes_origins = conn.version_seen >= DNODE_VERSION_ORDERS
         self._backoff_ms = BACKOFF_FIRST_MS

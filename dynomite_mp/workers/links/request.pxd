@@ -37,7 +37,7 @@ cdef struct Request:              # three cache lines, ordered by when they are 
     uint8_t is_taken                # a write that a replica has taken
     uint8_t is_foreign              # timestamped by another coordinator
     uint8_t own_rack_failed         # PLAN_ONE_WRITE: this rack's owner will not answer
-    uint64_t leads_tried            # with the log: racks that were asked for a read. Else: how many primaries were
+    uint64_t replicas_tried            # with the log: racks that were asked for a read. Else: how many primaries were
     # Used to answer the request.
     uint64_t started_ns             # the turn in which it was read
     uint64_t origin_id              # id of the asking peer's frame, or at another io worker
@@ -86,7 +86,7 @@ cdef enum SlotKind:
 
 cdef struct Slot:
     void* asked                     # in an io worker a Request; NULL: expired or detached, a late reply is discarded
-    void* recast                    # where the datastore got other bytes: a counted Recast, or the request as bytes
+    void* original                    # where the datastore got other bytes: a counted Original, or the request as bytes
     size_t size                     # its bytes in the output buffer, header included
     uint64_t queued_ns
     uint16_t rack                   # which replica it is, in this datacenter

@@ -174,7 +174,7 @@ cdef class TargetConn(Conn):
 
     cdef void let_go(self, Slot* slot) noexcept:
         """Drop the bytes of a slot that was taken."""
-        Py_XDECREF(<PyObject*>slot.recast)
+        Py_XDECREF(<PyObject*>slot.original)
         if self.fd >= 0:
             self.kept -= slot.size
             buf_consume(&self.outbuf, slot.size)
@@ -258,7 +258,7 @@ cdef class TargetConn(Conn):
             left -= min(left, slot.size)
             if slot.kind == SLOT_REQUEST or slot.kind == SLOT_JOINED:
                 self.path.target_lost(self, &slot, buf_ptr(&self.outbuf), slot.size)
-            Py_XDECREF(<PyObject*>slot.recast)
+            Py_XDECREF(<PyObject*>slot.original)
             buf_consume(&self.outbuf, slot.size)
         self.owner.on_lost(self, error)
 

@@ -45,12 +45,12 @@ from dynomite_mp.workers.replication.store_client import StoreClient
 log = logging.getLogger("dynomite_mp.replication")
 
 ANSWER_MS: Final = 10_000
-LACKS_MS: Final = 1000
+STATE_MS: Final = 1000
 SILENT_S: Final = 0.5  # after so long without an answer, a node or datastore is checked or passed over
 AWAY_S, AGAIN_S = 3.0, 0.1  # connections may be lost for a moment
 NODE_BITS, MARK_BITS = 14, 8
 GENERATIONS, GENERATION_NODES = 31, 512  # their product fits NODE_BITS
-WHOLE, SILENT, DOUBTED, LACKING, AWAY = 0, 0.5, 0.75, 1, 2
+WHOLE, SILENT, DOUBTED, INCOMPLETE, AWAY = 0, 0.5, 0.75, 1, 2
 """A node's state for a scan: up to date, the same with an unresponsive datastore, up to date only by its own account,
 possibly missing writes, or unreachable. Earlier releases round SILENT down."""
 LOST: Final = 0, WIRE_ERRORS["datastore_refused"].line
@@ -76,7 +76,7 @@ class BetterPlacedError(Exception):
 class ClusterScan:
     """Answers commands over all keys by asking the nodes of one rack.
 
-    `connect()` makes a client of the local datastore. `is_lacking()` returns whether that datastore may be missing
+    `connect()` makes a client of the local datastore. `is_incomplete()` returns whether that datastore may be missing
     writes.
     """
 
@@ -84,11 +84,11 @@ class ClusterScan:
         self,
         calls: PeerCalls,
         connect: Callable[[], StoreClient],
-        is_lacking: Callable[[], bool],
+        is_incomplete: Callable[[], bool],
     ) -> None:
         self._calls = calls
         self._connect = connect
-        self._is_lacking = is_lacking
+        self._is_incomplete = is_incomplete
         self._pages = connect()
         self._dialect = self._pages.dialect
         self._topology: Topology | None = None
@@ -107,7 +107,7 @@ class ClusterScan:
             "tallies": partial(self._anew, self._tallies),
         }
         calls.handlers["end_script"] = self._end_own_script
-        calls.handlers["lacks_keys"] = self._lacks_keys
+        calls.handlers["lacks_keys"] = self._misses_keys
         calls.handlers["page"] = self._own_page
         calls.handlers["best_state"] = self._best_state
         calls.handlers["list_keys"] = partial(self.answer, may_relay=False)
@@ -216,15 +216,15 @@ class ClusterScan:
 
     async def _lacks(self, node: Node) -> float:
         if node.is_local:
-            return await self._lacks_keys()
+            return await self._misses_keys()
         try:
-            return float(await self._calls.call(node.address, "lacks_keys", timeout_ms=LACKS_MS, is_hasty=True))
+            return float(await self._calls.call(node.address, "lacks_keys", timeout_ms=STATE_MS, is_hasty=True))
         except CallError:
             return AWAY
 
-    async def _lacks_keys(self) -> float:
-        if self._is_lacking():
-            return LACKING
+    async def _misses_keys(self) -> float:
+        if self._is_incomplete():
+            return INCOMPLETE
         try:
             async with asyncio.timeout(SILENT_S):
                 await self._pages.ask(self._dialect.identity())
@@ -232,7 +232,7 @@ class ClusterScan:
             return SILENT
         return WHOLE
 
-    async def _while_usable(self, node: Node, asked: Awaitable[T], worst: float = LACKING) -> T:
+    async def _while_usable(self, node: Node, asked: Awaitable[T], worst: float = INCOMPLETE) -> T:
         """Wait for a node's answer. Raise CallError as soon as its state is worse than `worst`."""
         task = asyncio.ensure_future(asked)
         try:
@@ -243,7 +243,7 @@ class ClusterScan:
         finally:
             task.cancel()
 
-    async def _ask(self, node: Node, question: Question[T], worst: float = LACKING) -> T:
+    async def _ask(self, node: Node, question: Question[T], worst: float = INCOMPLETE) -> T:
         async def exchange(asked: Requests) -> list[Any]:
             replies = await self._calls.ask_many(node.address, asked.payloads, timeout_ms=ANSWER_MS, is_hasty=True)
             return [reply_of(self._dialect, reply) for reply, _ in replies]
@@ -374,11 +374,11 @@ class ClusterScan:
 
         Return a refusal as text. Unless `is_chosen`, return None if this datastore is stale or has another identity.
         """
-        if not is_chosen and self._is_lacking():
+        if not is_chosen and self._is_incomplete():
             return None
         assert self._topology is not None
         # A scan that has begun stays with a datastore that is only busy, because it would start again at another one.
-        identity = await self._ask(self._topology.local, self._dialect.identity(), LACKING if is_chosen else SILENT)
+        identity = await self._ask(self._topology.local, self._dialect.identity(), INCOMPLETE if is_chosen else SILENT)
         own_mark = zlib.crc32(identity) % (1 << MARK_BITS)
         is_same = not inner or mark == own_mark
         if not (is_chosen or is_same):
@@ -402,8 +402,8 @@ class ClusterScan:
         if options[2] != b"0":  # so that not every page waits for a nearer replica that is unresponsive
             likely = self._last_scanned.get(frozenset(replicas))
             replicas.sort(key=lambda node: node != likely)
-        for worst in (WHOLE if options[2] == b"0" else SILENT, LACKING):
-            if worst == LACKING and scope.token is not None:
+        for worst in (WHOLE if options[2] == b"0" else SILENT, INCOMPLETE):
+            if worst == INCOMPLETE and scope.token is not None:
                 await self._rack(scope)  # another node may reach a replica that is up to date
             others = []
             for node in replicas:

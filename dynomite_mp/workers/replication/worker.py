@@ -194,11 +194,11 @@ class ReplicationWorker(Worker):
             self._fanout.take_order(setting[0], str(setting[1]))
         self.repairs.take_order(setting[0], str(setting[1]))
 
-    def on_lane_watch(self, _sender: Endpoint, address: str, number: int) -> None:
+    def on_hints_watch(self, _sender: Endpoint, address: str, number: int) -> None:
         if self._fanout is not None:
             self._fanout.hints.watch(address, number)
         else:
-            self.proxies.io(0).lane_empty(address, number)
+            self.proxies.io(0).hints_empty(address, number)
 
     def _lagging(self) -> list[str]:
         return self._fanout.lagging() if self._fanout is not None else []

@@ -24,7 +24,7 @@ MIXED = [
     request("INCR", "n"),
     request("EVAL", INCR, 1, "n"),
     request("EVAL", INCR, 1, "n"),
-    transactions.unit([b"n"], transactions.PLAIN, [request("INCR", "n"), request("GET", "n")]),
+    transactions.wrap([b"n"], transactions.PLAIN, [request("INCR", "n"), request("GET", "n")]),
     addressed(request("INCR", "n"), 1),
     request("DECR", "n"),
 ]

@@ -12,7 +12,7 @@ import pytest
 from dynomite_mp.protocol.dnode.frames import DnodeFramer, ExtensionFields, encode_frame, pack_extension
 from dynomite_mp.protocol.dnode.header import (
     DNODE_REQ,
-    EXTENSION_LEAD,
+    EXTENSION_LEADER,
     EXTENSION_ORIGIN,
     EXTENSION_RESENT,
     EXTENSION_STAMP,
@@ -164,7 +164,7 @@ def test_the_primary_leads_for_an_earlier_release_that_has_no_replica_of_the_key
     def pushed_once():
         """Until the nodes have heard of each other, they may differ on the primary."""
         sequence = next(sequences)
-        replies = [ask(node, sequence, sequence, EXTENSION_LEAD) for node in cluster.nodes]
+        replies = [ask(node, sequence, sequence, EXTENSION_LEADER) for node in cluster.nodes]
         return sequence if [reply[:1] for reply in sorted(replies)] == [b"-", b"-", b":"] else None
 
     sequences = itertools.count(1)

@@ -61,7 +61,7 @@ def send(machine, asked, level, done):
     if isinstance(asked, Transaction):
         keys = list(dict.fromkeys(key for words in asked.commands for key in frame_keys(request(*words)).keys))
         command, is_write = (
-            transactions.unit(keys, transactions.PLAIN, [request(*words) for words in asked.commands]),
+            transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in asked.commands]),
             True,
         )
     else:

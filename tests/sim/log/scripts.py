@@ -28,7 +28,7 @@ def stored(machine, key):
 def flush(machine, level):
     """Return the reply to a transaction that has only a FLUSHDB."""
     replies = []
-    machine.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, level, Asker(replies.append))
+    machine.ask(transactions.wrap([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, level, Asker(replies.append))
     assert machine.world.run(10, lambda: replies)
     return replies[0]
 

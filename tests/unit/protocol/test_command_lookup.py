@@ -33,7 +33,7 @@ def test_the_c_row_says_what_the_table_says(row) -> None:  # type: ignore[no-unt
 
 
 def test_local_codes_differ() -> None:
-    answered = [row for row in COMMANDS if row.routing == "answered" and row.session != "desk"]  # that goes by names
+    answered = [row for row in COMMANDS if row.routing == "answered" and row.session != "handler"]  # that goes by names
     rows = [row_fields(COMMAND_IDS[row.name]) for row in answered]
     codes = [row["local_code"] for row in rows if row is not None]
     assert len(codes) == len(set(codes))

@@ -16,12 +16,12 @@ from dynomite_mp.membership.route cimport PLAN_TO_PRIMARY
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, EFFECT_EXPIRE_AT, CommandRow
 from dynomite_mp.protocol.dnode.header cimport (
-    EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEAD, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
+    EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEADER, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
     EXTENSION_STAMP, Extension,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan
 from dynomite_mp.protocol.verdicts cimport EXPIRY_ABSOLUTE, FATE_LARGE, FATE_UNDONE
-from dynomite_mp.workers.io.path.codes cimport E_NOT_LEAD, MS
+from dynomite_mp.workers.io.path.codes cimport E_NOT_LEADER, MS
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
 from dynomite_mp.workers.io.path.placing cimport (
@@ -152,9 +152,9 @@ cdef class FanoutPath(CompatHooks):
                        const Extension* extension) except -1:
         cdef PeerInConn conn = <PeerInConn>peer
         cdef uint32_t level = (extension.flags >> EXTENSION_LEVEL_SHIFT & EXTENSION_LEVEL_MASK) << LEVEL_SHIFT
-        if extension.flags & EXTENSION_LEAD:        # an earlier release asks each rack in turn
+        if extension.flags & EXTENSION_LEADER:        # an earlier release asks each rack in turn
             if not self.primary.may_lead(p, scan, row):
-                return self.path.answers.refuse(conn, E_NOT_LEAD)
+                return self.path.answers.refuse(conn, E_NOT_LEADER)
             conn.goes_first = False
             flags = conn.group | (WITH_FORWARD if self.stamps.is_remote(extension) else WITH_ERRAND | level)
         if extension.flags & EXTENSION_FORCE_READ:

@@ -4,7 +4,7 @@
     PLAN_ONE_READ     the owner in this rack        its reply; if it is unreachable, the next rack's
     PLAN_ONE_WRITE    the owner in every rack       this rack's reply; if it is unreachable, another rack's
     PLAN_*QUORUM      the owner in every rack       see compat.fanout.quorum
-    any write         also one record for all other datacenters (RemoteLane)
+    any write         also one record for all other datacenters (RemoteSender)
 
 Invariant: a target in another rack never makes a request of this rack wait. Over its budget, it counts as unreachable.
 """

@@ -22,7 +22,7 @@ from dynomite_mp.membership.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WR
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, KEYS_NONE, CommandRow, command_row
 from dynomite_mp.protocol.dnode.header cimport (
-    DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_LEAD, EXTENSION_MOST, Extension, encode_extension,
+    DNODE_HEADER_MOST, DNODE_REQ, EXTENSION_LEADER, EXTENSION_MOST, Extension, encode_extension,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, Span, request_scan_reset
 from dynomite_mp.protocol.verdicts cimport EFFECT_NOTHING, EFFECT_WRITTEN
@@ -115,9 +115,10 @@ cdef class Primary:
         if reply_len:
             return self.answers.complete(request, reply, reply_len)
         if request.mode == PLAN_TO_PRIMARY and request.state == REQUEST_WAITING and n and (
-                what == OUT_UNSENT or not request.is_write) and request.leads_tried < <size_t>self.owners.table.racks:
+                what == OUT_UNSENT or not request.is_write) and (
+                request.replicas_tried < <size_t>self.owners.table.racks):
             copy = p[:n]                            # the buffer is that of the lost connection
-            request.leads_tried += 1
+            request.replicas_tried += 1
             if self.steps.begin_anew(request, command_row(request.command), copy, n) != HOLD:
                 return 0
         return self.answers.fail(request, request.error_code)
@@ -193,7 +194,7 @@ cdef class Primary:
         cdef bint is_found = False
         self.owners.token(key, len(key), &token)
         memset(&extension, 0, sizeof(Extension))
-        extension.protocol, extension.flags = 2, EXTENSION_LEAD
+        extension.protocol, extension.flags = 2, EXTENSION_LEADER
         buf_clear(&self.written)
         if self.protocol.put_key_request(&self.written, self.protocol.publish_here, key, len(key)) < 0:
             raise MemoryError

@@ -10,7 +10,7 @@ from dynomite_mp.workers.links.request cimport Request, SlotQueue
 
 
 @cython.final
-cdef class RemoteLane:
+cdef class RemoteSender:
     cdef SpscRing ring
     cdef Doorbell doorbell
     cdef object outbox              # proxies.Outbox: spills, waits, gives up as the ring's row says

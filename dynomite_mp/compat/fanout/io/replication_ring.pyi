@@ -6,7 +6,7 @@ from dynomite_mp.ipc.proxies import Outbox
 from dynomite_mp.ipc.ring import SpscRing
 
 @final
-class RemoteLane:
+class RemoteSender:
     """The ring to the replication process, and the requests that wait for other datacenters."""
 
     def __init__(

@@ -27,7 +27,7 @@ from dynomite_mp.workers.links.request cimport (
 )
 
 
-cdef class RemoteLane:
+cdef class RemoteSender:
     """`outbox` is the proxy's for the same ring: it takes what the ring refuses."""
 
     def __init__(self, SpscRing ring, doorbell, outbox, SlabWriter slab, *, worker_index, boot, read_wait_ms,

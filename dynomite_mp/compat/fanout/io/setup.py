@@ -6,7 +6,7 @@ import math
 from typing import Final
 
 from dynomite_mp.compat.fanout.io.path import FanoutPath
-from dynomite_mp.compat.fanout.io.replication_ring import RemoteLane
+from dynomite_mp.compat.fanout.io.replication_ring import RemoteSender
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.ipc.wiring import Endpoint
@@ -42,7 +42,7 @@ def install(context: WorkerContext, path: RequestPath, proxies: Proxies) -> Fano
         shift_ms=config.debug_clock_offset_ms,
         on_skew=on_skew,
     )
-    fanout.state.remote = RemoteLane(
+    fanout.state.remote = RemoteSender(
         port.outbound[REPLICATION],
         port.doorbell_of(REPLICATION),
         proxies.to(REPLICATION).outbox,

@@ -1,7 +1,7 @@
 # Declarations of state.pyx: what the switch has decided for this io worker.
 cimport cython
 
-from dynomite_mp.compat.fanout.io.replication_ring cimport RemoteLane
+from dynomite_mp.compat.fanout.io.replication_ring cimport RemoteSender
 
 
 @cython.final
@@ -11,4 +11,4 @@ cdef class State:
     cdef public bint has_c_nodes    # the cluster has Netflix Dynomite nodes
     cdef public bint reads_remote   # a read that no rack of this datacenter can answer goes to another
     cdef public int write_gate      # TAKEN, HOLD or REFUSED, for the writes of this node's clients
-    cdef public RemoteLane remote   # to the replication process
+    cdef public RemoteSender remote   # to the replication process

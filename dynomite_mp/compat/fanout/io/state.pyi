@@ -1,6 +1,6 @@
 from typing import final
 
-from dynomite_mp.compat.fanout.io.replication_ring import RemoteLane
+from dynomite_mp.compat.fanout.io.replication_ring import RemoteSender
 
 @final
 class State:
@@ -9,4 +9,4 @@ class State:
     has_c_nodes: bool
     reads_remote: bool
     write_gate: int
-    remote: RemoteLane
+    remote: RemoteSender

@@ -62,7 +62,7 @@ class Administration:
 
     def _at_one(self, session: Session, words: list[bytes]) -> Verdict:
         context, name = self._context, words[0].lower()
-        if context.conversations.is_logged and name != b"pfdebug":
+        if context.command_path.is_logged and name != b"pfdebug":
             return Later(self._beside_log(session, words))
         if context.is_alone or session.database or name == b"pfdebug":
             return Later(context.at_leader(session, request(*words)))
@@ -75,7 +75,7 @@ class Administration:
         through the log only to reach its database's leader on another node, or to run in the client's database.
         """
         context, asked = self._context, request(*words)
-        is_led_elsewhere = session.database and not context.conversations.leads(anchor(session.database))
+        is_led_elsewhere = session.database and not context.command_path.leads(anchor(session.database))
         is_on_keys = words[0].lower() == b"debug" and b"".join(words[1:2]).lower() in DEBUG_ON_KEYS
         if (is_led_elsewhere and words[0].lower() != b"save") or (is_on_keys and session.database):
             return await context.read_at_leader(session, context.keys_of(session, asked), asked)
@@ -112,7 +112,7 @@ class Administration:
         context = self._context
         if not context.config.admin_commands:
             return
-        if context.conversations.is_first_worker and place != context.broadcasts.place:
+        if context.command_path.is_first_worker and place != context.broadcasts.place:
             context.send(None, request(*words)).add_done_callback(_note_refusal)
         self._configured(dict(zip(map(bytes.lower, words[2::2]), words[3::2], strict=True)))
 

@@ -159,12 +159,12 @@ class Auth:
         except (ConfigError, OSError) as problem:
             return str(problem)
         self._sessions.users = users
-        for session in self._context.conversations.open_sessions():
+        for session in self._context.command_path.open_sessions():
             if session.user is not None and (user := users.get(session.user.name)) is not session.user:
                 has_changed, session.user = user != session.user, user
                 if has_changed and (user is None or not user.is_on or session.is_in_the_middle):
                     session.close()
-        self._context.conversations.follow_all()
+        self._context.command_path.follow_all()
         return ""
 
     def _describe(self, _session: Session, args: list[bytes]) -> Reply:

@@ -35,7 +35,7 @@ from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, La
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.commands.undelivered import Undelivered
 from dynomite_mp.workers.io.path.client_conn import ClientConn
-from dynomite_mp.workers.io.path.conversations import Asker
+from dynomite_mp.workers.io.path.command_path import Asker
 from dynomite_mp.workers.io.path.log_path import LogPath
 
 LOOKS: Final = 50  # keys polled per second; more if a round of all keys would take longer than ROUND_S
@@ -71,7 +71,7 @@ class Line:
     rivals: dict[tuple[bytes, ...], OrderedDict[Waiter, None]] = field(default_factory=dict)
     """The same waiters by Blocking.rivals, so that one attempt that finds nothing ends the turn of a whole group."""
     is_served: bool = False
-    is_stirred: bool = False
+    is_due: bool = False
     has_changed: bool = False
     is_giving: bool = False
     """The key may hold an element for the waiters. False while the key is only being polled."""
@@ -117,7 +117,7 @@ class BlockedClients:
         self._is_draining = False
         self._undelivered = Undelivered(context)
         self._changes, self._arrivals = itertools.count(), itertools.count()
-        context.broadcasts.handlers |= {"changed": partial(self._stir, has_changed=True), "unblock": self._unblock}
+        context.broadcasts.handlers |= {"changed": partial(self._wake, has_changed=True), "unblock": self._unblock}
         context.broadcasts.handlers["look"] = self.look_again
         self.handlers: Handlers = {name: partial(self._begin, name) for name in FORMS}
         self.handlers["client|unblock"] = lambda _, words: Later(self._unblock_any(words))
@@ -133,7 +133,7 @@ class BlockedClients:
         """
         if session.id in self._waiters:
             self._waiters[session.id].end(b"")
-            self._context.conversations.make_way()
+            self._context.command_path.make_way()
         return session.id in self._served
 
     def drain(self) -> None:
@@ -145,18 +145,18 @@ class BlockedClients:
     def look_again(self) -> None:
         for name in list(itertools.islice(self._lines, max(LOOKS, len(self._lines) // ROUND_S))):
             self._lines[name] = self._lines.pop(name)
-            self._stir(name)
+            self._wake(name)
 
     # ---- the writer: Redis serves blocked clients within the write, so the writer's next read must see their pops
 
     def woken(self, writer: object, names: Sequence[bytes]) -> None:
         """`writer` is a client's connection, or the Asker of a task that writes for a client."""
-        conversations, names = self._context.conversations, [name for name in names if name in self._lines]
+        command_path, names = self._context.command_path, [name for name in names if name in self._lines]
         if not names:
             return
         session = writer.asking if isinstance(writer, Asker) else None
         if isinstance(writer, ClientConn):
-            session = conversations.session_of(writer)
+            session = command_path.session_of(writer)
         if session is None or session.conn is None or session.is_blocked:
             return
         if session.id not in self._served:  # an attempt that finds nothing must not cause further attempts
@@ -170,13 +170,13 @@ class BlockedClients:
                 if target in self._lines and target not in chain and len(chain) < CHAIN_MOST:
                     chain.append(target)
         session.has_woken = tuple(chain)
-        conversations.follow(session.conn)
+        command_path.follow(session.conn)
 
     def _note_write(self, name: bytes) -> None:
         """A write of the key has its reply. That replaces the notification, which a replica that lags sends later."""
-        line, service = self._lines.get(name), self._context.conversations.log
+        line, service = self._lines.get(name), self._context.command_path.log
         if line and not (line.has_changed or line.turns) and service and service.may_report_late(name):
-            self._stir(name, has_changed=True)
+            self._wake(name, has_changed=True)
 
     def would_overtake(self, session: Session, row: Command) -> bool:
         """Return whether this read must wait for the blocked clients that the session's last write woke.
@@ -185,7 +185,7 @@ class BlockedClients:
         """
         if not any(map(self._served_line, session.has_woken)) and session.conn is not None:
             session.has_woken = ()
-            self._context.conversations.follow(session.conn)
+            self._context.command_path.follow(session.conn)
         return bool(session.has_woken) and row.access == "read" and not session.queued
 
     async def until_served(self, session: Session) -> None:
@@ -250,16 +250,16 @@ class BlockedClients:
 
     async def _pop_any(self, session: Session, form: Blocking) -> bytes:
         """Pop from the first key that has an element, in one step. Return b"" if the keys must be tried one by one."""
-        context, conversations = self._context, self._context.conversations
-        if len(form.keys) < 2 or form.ids or not (conversations.is_logged or context.is_alone):
+        context, command_path = self._context, self._context.command_path
+        if len(form.keys) < 2 or form.ids or not (command_path.is_logged or context.is_alone):
             return b""
         names = [named(session.database, key) for key in form.keys]
-        if len(set(map(conversations.group_of, names))) > 1:
+        if len(set(map(command_path.group_of, names))) > 1:
             return b""
-        if conversations.has_older_nodes:
+        if command_path.has_older_nodes:
             return error_line("older_nodes")
-        unit = context.unit(names, transactions.PLAIN, [request(*form.of_all_keys())])
-        reply = await self._undelivered.attempt(session, form, unit, None)
+        wrapped = context.wrap(names, transactions.PLAIN, [request(*form.of_all_keys())])
+        reply = await self._undelivered.attempt(session, form, wrapped, None)
         reply = reply if is_error(reply) else elements_of(reply)[0]
         return b"" if reply.startswith((b"-EXECABORT", b"-WRONGTYPE")) else reply  # a full datastore refuses MULTI
 
@@ -299,7 +299,7 @@ class BlockedClients:
         names = {named(session.database, key): key for key in form.keys}
         for name, key in names.items():
             self._lines.setdefault(name, Line(key)).add(waiter)
-            self._stir(name)
+            self._wake(name)
         session.is_blocked = True
         try:
             return await waiter.reply
@@ -329,9 +329,9 @@ class BlockedClients:
 
     # ---- one line
 
-    def _stir(self, name: bytes, *, has_changed: bool = False) -> None:
+    def _wake(self, name: bytes, *, has_changed: bool = False) -> None:
         if line := self._lines.get(name):
-            line.is_stirred = True
+            line.is_due = True
             line.has_changed |= has_changed
             if not line.is_served:
                 line.is_served = True
@@ -339,8 +339,8 @@ class BlockedClients:
 
     async def _serve_line(self, name: bytes, line: Line) -> None:
         try:
-            while line.is_stirred:
-                has_changed, line.has_changed, line.is_stirred = line.has_changed, False, False
+            while line.is_due:
+                has_changed, line.has_changed, line.is_due = line.has_changed, False, False
                 earlier, line.newcomers = line.newcomers, []
                 line.is_giving = has_changed
                 if has_changed:
@@ -370,7 +370,7 @@ class BlockedClients:
 
     async def _look(self, name: bytes) -> bytes | None:
         """Return the key's type, or None after an error, and ask for a notification of the key's next write."""
-        if self._context.conversations.has_older_nodes:  # they send no notifications: only the poll works
+        if self._context.command_path.has_older_nodes:  # they send no notifications: only the poll works
             asked = request(b"TYPE", name)
         else:
             asked = request(b"DYNO:AWAIT", name, self._context.broadcasts.place)
@@ -398,7 +398,7 @@ class BlockedClients:
             found = told_of_loss(found, server, await self._context.ask(waiter.session, b"TYPE", key))
         waiter.is_trying = False
         while waiter.passed:
-            self._stir(waiter.passed.pop())
+            self._wake(waiter.passed.pop())
         # A client keeps waiting on a key of the wrong type. For a move, the error may be about the target, if a poll
         # has shown that the source is a list.
         is_of_other_kind = found.startswith(b"-WRONGTYPE") and not (

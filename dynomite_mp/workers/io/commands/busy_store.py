@@ -57,7 +57,7 @@ class BusyStore:
             self._look = self._context.spawn(self._ask())
 
     def tick(self) -> None:
-        if self._said and not self._context.conversations.is_store_slow():
+        if self._said and not self._context.command_path.is_store_slow():
             self._said = b""
             self._changed()
 
@@ -67,7 +67,7 @@ class BusyStore:
         if not self._said or name in STILL_SERVED:
             return b""
         context = self._context
-        is_here = context.is_alone or (session.database and context.conversations.leads(anchor(session.database)))
+        is_here = context.is_alone or (session.database and context.command_path.leads(anchor(session.database)))
         return self._said if is_here else b""
 
     async def _ask(self) -> None:

@@ -75,8 +75,8 @@ class ChangedKeys:
         self._reads_elsewhere = 0  # the sum of all io workers, at the last check
         self._roams_until_s = 0.0
         self._is_at_home = False
-        context.broadcasts.handlers |= {"changes?": self._on_wanted, "changes": self._on_news}
-        context.broadcasts.handlers["reads_elsewhere"] = lambda: context.conversations.reads_elsewhere
+        context.broadcasts.handlers |= {"changes?": self._on_wanted, "changes": self._on_update}
+        context.broadcasts.handlers["reads_elsewhere"] = lambda: context.command_path.reads_elsewhere
 
     async def begin(self) -> bool:
         """Ask the nodes to listen, and return whether all nodes of at least one rack do."""
@@ -116,7 +116,7 @@ class ChangedKeys:
         self._due = told
         return bool(whole)
 
-    def _on_news(self, place: str, number: int, keys: Keys) -> None:
+    def _on_update(self, place: str, number: int, keys: Keys) -> None:
         last, self._heard[place] = self._heard.get(place, 0), number
         keys = keys if _connection(last) == _connection(number) and number <= last + 1 else None
         self._changed(keys, self._is_at_home and _rack_of(place) != _rack_of(self._context.broadcasts.place))
@@ -147,7 +147,7 @@ class ChangedKeys:
 
     def _on_wanted(self) -> tuple[str, int] | None:
         context = self._context
-        if not context.conversations.is_first_worker or self._store is None:
+        if not context.command_path.is_first_worker or self._store is None:
             return None
         self._wanted_until_s = context.loop.time() + WANTED_S
         if self._listener is None or self._listener.done():

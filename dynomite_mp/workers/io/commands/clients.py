@@ -114,7 +114,7 @@ class Clients:
     def _chosen(self, filters: Filters) -> list[Session]:
         return [
             session
-            for session in self._context.conversations.open_sessions()
+            for session in self._context.command_path.open_sessions()
             if all(
                 any(self._matches[name.removeprefix(NOT)](session, value) for value in values) != name.startswith(NOT)
                 for name, values in filters.items()

@@ -85,7 +85,7 @@ class ClusterValues:
     async def _has_majority(self, session: Session, times: Mapping[bytes, int]) -> bool:
         """Return whether the client's level is met: a node in most racks of each of its datacenters has the values."""
         context = self._context
-        if session.write_consistency is Consistency.DC_ONE or not context.conversations.is_logged:
+        if session.write_consistency is Consistency.DC_ONE or not context.command_path.is_logged:
             return True
         is_each = session.write_consistency is Consistency.DC_EACH_SAFE_QUORUM
         nodes = [*context.near, *context.remote] if is_each else context.near
@@ -117,7 +117,7 @@ class ClusterValues:
             if (told, value) > self._entries.get(name, (-1, b""))
         }
         self._entries |= newer
-        if not self._context.conversations.is_first_worker:
+        if not self._context.command_path.is_first_worker:
             return
         if any(told for told, _ in newer.values()):
             self._save()

@@ -23,7 +23,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shard_counts, shards_of
 from dynomite_mp.workers.cluster_view import token_of
 from dynomite_mp.workers.io.commands.sessions import Session
-from dynomite_mp.workers.io.path.conversations import Conversations
+from dynomite_mp.workers.io.path.command_path import CommandPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 
 log = logging.getLogger("dynomite_mp.io")
@@ -75,8 +75,8 @@ Handlers = dict[str, Callable[[Session, list[bytes]], Verdict]]
 class CommandContext:
     """The services that all command handlers of one io worker share."""
 
-    def __init__(self, conversations: Conversations, broadcasts: Broadcasts, config: Config) -> None:
-        self.conversations = conversations
+    def __init__(self, command_path: CommandPath, broadcasts: Broadcasts, config: Config) -> None:
+        self.command_path = command_path
         self.broadcasts = broadcasts
         self.config = config
         self.loop = asyncio.get_running_loop()
@@ -104,12 +104,12 @@ class CommandContext:
         self.is_alone = sum(sizes) == 1 and not self.has_moved  # after a move it runs the log
         self.nodes = sum(sizes)
         self.has_one_owner = max(sizes) == 1
-        self.conversations.plain_scripts.clear()
+        self.command_path.plain_scripts.clear()
         self._topology, self._shard_keys = topology, {}
         self.near = [node for node in topology.nodes() if node.dc == topology.local.dc]
         self.remote = [node for node in topology.nodes() if node.dc != topology.local.dc]
         self.broadcasts.place = place_of(topology.local)
-        self.positions = shard_counts(topology).get(topology.local, 0) if self.conversations.is_logged else 0
+        self.positions = shard_counts(topology).get(topology.local, 0) if self.command_path.is_logged else 0
 
     def whom_to_tell(self, session: Session | None) -> str:
         """Address a broadcast for this client to all nodes. At a local level only this datacenter answers."""
@@ -127,12 +127,12 @@ class CommandContext:
 
     def _is_local(self, level: Consistency | None) -> bool:
         """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
-        return self.conversations.is_logged and level is not Consistency.DC_EACH_SAFE_QUORUM
+        return self.command_path.is_logged and level is not Consistency.DC_EACH_SAFE_QUORUM
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """Send a request with the session's protocol and consistency levels, and return a future for the reply."""
         future: asyncio.Future[bytes] = self.loop.create_future()
-        self.conversations.ask(asked, database, session, future)
+        self.command_path.ask(asked, database, session, future)
         return future
 
     def ask(self, session: Session, *words: bytes | str | int) -> asyncio.Future[bytes]:
@@ -159,7 +159,7 @@ class CommandContext:
 
     async def _is_answered(self, own: asyncio.Future[bytes]) -> bool:
         """Return whether the reply of this node's datastore counts. Without the log, no leader could answer."""
-        if not self.conversations.is_logged:
+        if not self.command_path.is_logged:
             return True
         await asyncio.wait([own], timeout=self.config.peer_silence_ms / 1000)
         return own.done() and not own.result().startswith(NO_DATASTORE)
@@ -173,13 +173,13 @@ class CommandContext:
         watch: bytes = b"",
     ) -> bytes:
         """Send a transaction to the owner of `keys`."""
-        if self.conversations.has_older_nodes:
+        if self.command_path.has_older_nodes:
             return error_line("older_nodes")
-        return await self.send(session, self.unit(keys, how, requests, watch))
+        return await self.send(session, self.wrap(keys, how, requests, watch))
 
-    def unit(self, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes], watch: bytes = b"") -> bytes:
+    def wrap(self, keys: Sequence[bytes], how: bytes, requests: Sequence[bytes], watch: bytes = b"") -> bytes:
         """Return the request for a transaction. A single node routes by the first key, as it has all keys."""
-        return transactions.unit(keys[:1] if self.is_alone else keys, how, requests, watch)
+        return transactions.wrap(keys[:1] if self.is_alone else keys, how, requests, watch)
 
     async def at_leader(self, session: Session, asked: bytes) -> bytes:
         """Run a request unchanged at the leader of its keys, or at the leader of its database if it has no keys."""
@@ -206,7 +206,7 @@ class CommandContext:
         A listing comes from whichever replicas answer. At a partitioned node, those would be stale. Without `keys`,
         every shard of the client's database is asked, or with `is_here` those of this node.
         """
-        if session.read_consistency is Consistency.DC_ONE or not self.conversations.is_logged:
+        if session.read_consistency is Consistency.DC_ONE or not self.command_path.is_logged:
             return b""
         assert self._topology is not None
         if not keys:
@@ -233,7 +233,7 @@ class CommandContext:
 
         It asks only replicas of the key `name`, if that is given, or else of the database, if that is not 0.
         """
-        if database and self.conversations.has_older_nodes:
+        if database and self.command_path.has_older_nodes:
             return error_line("older_nodes")
         await self.until_logged()
         name = anchor(database) if database else name
@@ -249,7 +249,7 @@ class CommandContext:
     async def until_logged(self) -> None:
         """Waits until the datastores have the overwrites that this node has acknowledged, at most for `timeout`."""
         serial, end_s = None, self.loop.time() + self.config.timeout / 1000
-        while self.conversations.is_logged and self.loop.time() < end_s:
+        while self.command_path.is_logged and self.loop.time() < end_s:
             serial, copies = await self.copies(serial)
             if copies:
                 return
@@ -274,7 +274,7 @@ class CommandContext:
     @property
     def marks_cursors(self) -> bool:
         """Whether cursors of HSCAN, SSCAN and ZSCAN name their datastore (protocol.redis.element_cursors)."""
-        return not (self.is_alone or self.conversations.has_older_nodes)
+        return not (self.is_alone or self.command_path.has_older_nodes)
 
     @staticmethod
     def keys_of(session: Session, asked: bytes) -> list[bytes]:
@@ -299,7 +299,7 @@ class CommandContext:
             log.warning("%s closed: more than %d bytes of messages unread", session.address, UNREAD_BYTES)
             session.close()
         else:
-            self.conversations.push(session.conn, message)
+            self.command_path.push(session.conn, message)
 
     def start(self, task: Coroutine[Any, Any, bytes], give: Callable[[bytes], None]) -> None:
         """Start the task of a `Later`. The client gets a reply even if the task fails."""
@@ -327,7 +327,7 @@ class CommandContext:
                 reply = error_line("internal")
             if awaited is None:
                 self.loop.call_soon(give, reply)
-                self.conversations.make_way()
+                self.command_path.make_way()
             else:
                 give(reply)
 
@@ -337,7 +337,7 @@ class CommandContext:
         task = self.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
-        self.conversations.make_way()
+        self.command_path.make_way()
         return task
 
     def _ended(self, task: asyncio.Task[Any]) -> None:

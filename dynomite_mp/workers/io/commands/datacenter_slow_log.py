@@ -72,7 +72,7 @@ class DatacenterSlowLog:
         await self._context.broadcasts.ask(OWN_DATACENTER, "reset_slow_log")
 
     def _note_late(self, asked: bytes, source: object, took_ns: int) -> None:
-        session = self._context.conversations.session_behind(source)
+        session = self._context.command_path.session_behind(source)
         sender = (session.address.encode(), session.name) if session else (b"", b"")
         commands = slow_entries.commands_in(asked, session.script_calls if session else {})
         for words in itertools.islice(commands, COMMANDS_MOST):
@@ -97,7 +97,7 @@ class DatacenterSlowLog:
     def _begin_reading(self, asker: str, number: int) -> bool | None:
         """A broadcast is answered at once, so the entries follow in a broadcast of their own."""
         broadcasts = self._context.broadcasts
-        if asker == broadcasts.place or not self._context.conversations.is_first_worker:
+        if asker == broadcasts.place or not self._context.command_path.is_first_worker:
             return None
 
         async def read() -> None:
@@ -112,5 +112,5 @@ class DatacenterSlowLog:
 
     def _reset(self) -> None:
         self._late.clear()
-        if self._context.conversations.is_first_worker:
+        if self._context.command_path.is_first_worker:
             self._context.send(None, request(b"SLOWLOG", b"RESET"))

@@ -4,7 +4,7 @@
             -> within MULTI? -> handler -> watching?
 
 The other modules of this package execute the commands. A GET from a client in none of these states never reaches the
-dispatcher (path.conversations).
+dispatcher (path.command_path).
 """
 
 from collections.abc import Callable, Coroutine
@@ -48,7 +48,7 @@ from dynomite_mp.workers.io.commands.slow_log import SlowLog
 from dynomite_mp.workers.io.commands.tracking import TrackedClients
 from dynomite_mp.workers.io.commands.transactions import Transactions
 from dynomite_mp.workers.io.commands.wait import Wait
-from dynomite_mp.workers.io.commands.watches import Watches
+from dynomite_mp.workers.io.commands.watches import DirectWatches
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
@@ -73,13 +73,13 @@ class Dispatcher:
         watch: ServiceWatch,
         data_dir: Path | None = None,
     ) -> None:
-        self.context = context = CommandContext(path.conversations, broadcasts, config)
+        self.context = context = CommandContext(path.command_path, broadcasts, config)
         context.not_current = lambda: [peer.place for peer in watch.outlook.peers if not peer.is_reader]
-        self._sessions = sessions
-        self._auth = Auth(context, sessions)
+        self._sessions, self._auth = sessions, Auth(context, sessions)
         self._channels = Channels(context)
         self._blocked = BlockedClients(context, path.log)
-        self._execution = Execution(context, self._channels, Watches(context, path, store), store, self._blocked.woken)
+        watches = DirectWatches(context, path, store)
+        self._execution = Execution(context, self._channels, watches, store, self._blocked.woken)
         self._events = KeyEvents(context, store)
         self._evictions = Evictions(context, path.log, store)
         self._functions = Functions(context, data_dir)
@@ -126,7 +126,7 @@ class Dispatcher:
 
     def _register(self, path: RequestPath) -> None:
         self._sessions.on_leaving, self._sessions.on_closed = self._blocked.leave, self._closed
-        path.conversations.dispatcher = self
+        path.command_path.dispatcher = self
         self._sessions.withholds = lambda *reply: self._sentinel.withholds(*reply) or self._cluster.withholds(*reply)
         path.forms.connect(self._execution)
 
@@ -150,7 +150,7 @@ class Dispatcher:
             return self._attend(session, row, words)
         if row is not None:
             refusal = error_line(row.refusal) if row.refusal else WRONG_ARITY % name
-        self.context.conversations.count_error()
+        self.context.command_path.count_error()
         return self._refuse(session, refusal)
 
     async def _after_learning(self, session: Session, words: list[bytes], refusal: bytes) -> bytes:
@@ -169,7 +169,7 @@ class Dispatcher:
                 self._transactions.forget(session)
                 refusal = aborted(refusal)
             return self._refuse(session, refusal)
-        if self.context.conversations.attends_all and self._monitor_pause.may_hold(session, row, words):
+        if self.context.command_path.attends_all and self._monitor_pause.may_hold(session, row, words):
             return Later(self._after_pause(session, row, words))
         if session.has_woken and self._blocked.would_overtake(session, row):
             return Later(self._after_woken(session, row, words))
@@ -180,7 +180,7 @@ class Dispatcher:
     def taken(self, session: Session, command_id: int, words: list[bytes]) -> None:
         """Report an accepted request to client tracking and MONITOR. `command_id` is 0 if the table has no row."""
         row = COMMANDS[command_id - 1] if command_id else self._newer.rows.get(words[0].lower())
-        if row is not None and self.context.conversations.attends_all:
+        if row is not None and self.context.command_path.attends_all:
             self._monitor_pause.show(session, row, words)
         if row is not None and session.tracking:
             self._tracked.taken(session, session.tracking, row, words)
@@ -192,7 +192,7 @@ class Dispatcher:
         """Do the periodic work of all parts. Called once a second."""
         self._blocked.look_again()
         self._execution.forget_old()
-        self.context.conversations.plain_scripts.clear()  # their next calls mark them as recently used
+        self.context.command_path.plain_scripts.clear()  # their next calls mark them as recently used
         self._events.tick()
         self._evictions.tick()
         self._auth.tick()
@@ -229,11 +229,11 @@ class Dispatcher:
         self._slow.configured(settings)
 
     def _follow(self) -> None:
-        conversations = self.context.conversations
+        command_path = self.context.command_path
         is_special = self._monitor_pause.is_on or self._busy.is_busy or self._slow.logs_all
-        if conversations.attends_all != (is_special or bool(self.context.successors)):
-            conversations.attends_all = not conversations.attends_all
-            conversations.follow_all()
+        if command_path.attends_all != (is_special or bool(self.context.successors)):
+            command_path.attends_all = not command_path.attends_all
+            command_path.follow_all()
 
     def _refuse(self, session: Session, refusal: bytes) -> bytes:
         session.note_refusal()
@@ -282,7 +282,7 @@ class Dispatcher:
         if isinstance(row, Described):
             return self._newer.carry_out(row, words)
         verdict = self._handlers[row.name](session, words) if row.name in self._handlers else None
-        if verdict is None and row.routing == "local_node" and self.context.conversations.is_logged:
+        if verdict is None and row.routing == "local_node" and self.context.command_path.is_logged:
             return Later(self.context.ask_datastore(session, *words), may_overlap=True)
         if session.is_watching and row.access == "read" and row.key_spec != "none":
             if verdict is None:
@@ -305,7 +305,7 @@ class Dispatcher:
             return await self.context.reply_by(session, verdict)
         if row.refusal:
             return error_line(row.refusal)
-        if row.routing == "answered" and row.session != "desk":
+        if row.routing == "answered" and row.session != "handler":
             return self._by_table(session, row, words)
         return await self.context.ask(session, *words)
 

@@ -31,7 +31,7 @@ class ElementScans:
             return None
         if words[2] == b"0" and self._follows_writes(session):
             asked = [request(*words), SERVER_INFO]
-            return Instead(transactions.unit(words[1:2], transactions.READ, asked, transactions.ORDERED), then=_marked)
+            return Instead(transactions.wrap(words[1:2], transactions.READ, asked, transactions.ORDERED), then=_marked)
         return Later(self._page(session, words, cursor_of(words[2])))
 
     def _follows_writes(self, session: Session) -> bool:
@@ -40,7 +40,7 @@ class ElementScans:
         if session.conn is None or not session.conn.awaits_leader or session.is_watching:
             return False
         is_local = not (context.config.homes or session.write_consistency is Consistency.DC_EACH_SAFE_QUORUM)
-        return context.conversations.is_logged and is_local and session.read_consistency <= session.write_consistency
+        return context.command_path.is_logged and is_local and session.read_consistency <= session.write_consistency
 
     async def _page(self, session: Session, words: list[bytes], cursor: int) -> bytes:
         context, name = self._context, named(session.database, words[1])

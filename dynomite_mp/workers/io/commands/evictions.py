@@ -71,12 +71,12 @@ class Evictions:
         """Further events wait in the datastore meanwhile."""
         if not self._path.may_log_evictions:
             return
-        conversations, asked = self._context.conversations, []
-        led = sorted((conversations.group_of(name), name) for name in names if conversations.leads(name))
+        command_path, asked = self._context.command_path, []
+        led = sorted((command_path.group_of(name), name) for name in names if command_path.leads(name))
         for _, group in itertools.groupby(led, lambda one: one[0]):
             keys = [name for _, name in group]
             pages = (keys[at : at + KEYS_AT_ONCE] for at in range(0, len(keys), KEYS_AT_ONCE))
-            asked += [self._context.send(None, transactions.unit(page, transactions.EVICTED)) for page in pages]
+            asked += [self._context.send(None, transactions.wrap(page, transactions.EVICTED)) for page in pages]
         for reply in filter(is_error, await asyncio.gather(*asked)):
             self._warn(reply[1:-2].decode(errors="replace"), "they stay until they are written or evicted there")
 

@@ -1,6 +1,6 @@
 """Executes transactions and scripts at the node that has their datastore, and works out what they wrote.
 
-    plan(request) --> Plan: parts, gate, request --path.store_forms--> datastore --> finish(reply) --> transactions.Done
+    plan(request) --> Rewrite: parts, gate, request --path.store_forms--> datastore --> finish(reply) --> Done
 
 This module also records which nodes want a notification of a key's next write, for blocked clients (blocking).
 
@@ -27,7 +27,7 @@ from dynomite_mp.protocol.redis.transactions import Done
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.channels import Channels
 from dynomite_mp.workers.io.commands.context import CommandContext
-from dynomite_mp.workers.io.commands.watches import Watches
+from dynomite_mp.workers.io.commands.watches import DirectWatches
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
 DISCARD: Final = b"DISCARD".ljust(len(EXEC) - 2) + b"\r\n"  # an inline command, padded to the length of EXEC
@@ -37,7 +37,7 @@ AWAITED_S: Final = 60.0  # a node that still waits has asked again by then
 Opener = Callable[[bytes], None]
 
 
-class Plan(NamedTuple):
+class Rewrite(NamedTuple):
     """The commands that a datastore is sent for one request."""
 
     request: bytes
@@ -56,7 +56,7 @@ class Execution:
         self,
         context: CommandContext,
         channels: Channels,
-        watches: Watches,
+        watches: DirectWatches,
         store: DatastoreAddress | None,
         woken: Callable[[object, Sequence[bytes]], None],
     ) -> None:
@@ -69,21 +69,21 @@ class Execution:
         self.awaited: dict[bytes, dict[str, float]] = {}  # key -> places of nodes, and when each has asked
         context.broadcasts.handlers["written"] = self.changed
 
-    def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan | None:
+    def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Rewrite | None:
         """Return the plan for a request, or None to send it unchanged. `is_once`: no other replica executes it."""
         name = COMMANDS[command_id - 1].name
         if name == "eval":
             return self._single(words, database, protocol) if is_once and self._needs_notes() else None
         if name == "dyno:await":
             self.awaited.setdefault(named(database, words[1]), {})[words[2].decode()] = self._context.loop.time()
-            return Plan(request(b"TYPE", words[1]), _as_it_is)
+            return Rewrite(request(b"TYPE", words[1]), _as_it_is)
         if name == "dyno:apply":
             return self._apply(words[2 + int(words[1]) :])
         if name == "dyno:unit":
             return self._transaction(words[2 + int(words[1]) :], database, protocol, is_once)
         return None
 
-    def refusal(self, row: str) -> Plan:
+    def refusal(self, row: str) -> Rewrite:
         return _answer(error_line(row))
 
     def strayed(self, done: Done, key: bytes) -> None:
@@ -122,26 +122,26 @@ class Execution:
         context = self._context
         if context.is_alone and context.config.io_workers == 1:
             return bool(self.awaited) or self._channels.has_subscribers
-        return not context.conversations.has_older_nodes
+        return not context.command_path.has_older_nodes
 
-    def _apply(self, writes: list[bytes]) -> Plan:
+    def _apply(self, writes: list[bytes]) -> Rewrite:
         for write in writes:
             if write.startswith(script_rights.HEAD):
                 rules, requests = zip(*map(script_rights.opened, writes), strict=True)
-                return Plan(EXEC, _applied, [MULTI, *self._rights.around(rules, requests)])
-        return Plan(EXEC, _applied, [MULTI, *writes])
+                return Rewrite(EXEC, _applied, [MULTI, *self._rights.around(rules, requests)])
+        return Rewrite(EXEC, _applied, [MULTI, *writes])
 
-    def _transaction(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Plan:
+    def _transaction(self, words: list[bytes], database: int, protocol: int, is_once: bool) -> Rewrite:
         how, watch, *requests = words
         is_noted = is_once and (self._needs_notes() or not self._context.is_alone)
         if how == transactions.PLAIN:
-            return Plan(EXEC, partial(_plain, requests if is_noted else (), database), [MULTI, *requests])
+            return Rewrite(EXEC, partial(_plain, requests if is_noted else (), database), [MULTI, *requests])
         if how == transactions.WATCH:
             return self._watch(watch, database, requests) if is_once else self.refusal("no_watch")
         if how == transactions.SINGLE and is_noted:
             return self._single(transactions.words_of(requests[0]), database, protocol)
         if how in (transactions.SINGLE, transactions.READ):
-            return Plan(requests[0], _as_it_is)
+            return Rewrite(requests[0], _as_it_is)
         watching = self._watches.requests_of(watch) if watch else []
         if how == transactions.UNWATCH or (watch and not watching):
             self._watches.end(watch)
@@ -152,7 +152,7 @@ class Execution:
         commands = [transactions.words_of(one) for one in requests] if is_noted else []
         for place, command in enumerate(commands):
             if _is_script(command):
-                requests[place] = request(*script_notes.noting_wary(command)) if rules[place] else _noting(command)
+                requests[place] = request(*script_notes.noting_checked(command)) if rules[place] else _noting(command)
 
         def gate(let_through: Opener) -> None:
             self._watches.end(watch, lambda is_same: let_through(b"" if is_same else DISCARD))
@@ -160,9 +160,9 @@ class Execution:
         def finish(reply: bytes, refusal: bytes | None) -> Done:
             return _executed(commands, rules, database, protocol, script_rights.without_extras(rules, reply), refusal)
 
-        return Plan(EXEC, finish, [*watching, MULTI, *self._rights.around(rules, requests)], gate if watch else None)
+        return Rewrite(EXEC, finish, [*watching, MULTI, *self._rights.around(rules, requests)], gate if watch else None)
 
-    def _single(self, words: list[bytes], database: int, protocol: int) -> Plan:
+    def _single(self, words: list[bytes], database: int, protocol: int) -> Rewrite:
         def finish(reply: bytes, _refusal: bytes | None) -> Done:
             done = Done(reply, database)
             done.reply = _noted(done, words, reply, protocol)
@@ -170,9 +170,9 @@ class Execution:
                 done.reply = QUOTED + done.reply
             return done
 
-        return Plan(_noting(words) if _is_script(words) else request(*words), finish)
+        return Rewrite(_noting(words) if _is_script(words) else request(*words), finish)
 
-    def _watch(self, watch: bytes, database: int, requests: list[bytes]) -> Plan:
+    def _watch(self, watch: bytes, database: int, requests: list[bytes]) -> Rewrite:
         """Plan a WATCH. It starts after all earlier writes, and is answered once the datastore is watching."""
         done = Done(b"")
 
@@ -183,11 +183,11 @@ class Execution:
         def gate(let_through: Opener) -> None:
             self._watches.begin(watch, database, requests, partial(replied, let_through))
 
-        return Plan(PING, lambda *_: done, [PING], gate)
+        return Rewrite(PING, lambda *_: done, [PING], gate)
 
 
-def _answer(reply: bytes) -> Plan:
-    return Plan(PING, lambda *_: Done(reply))
+def _answer(reply: bytes) -> Rewrite:
+    return Rewrite(PING, lambda *_: Done(reply))
 
 
 def _as_it_is(reply: bytes, _refusal: bytes | None) -> Done:

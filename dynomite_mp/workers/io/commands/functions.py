@@ -55,7 +55,7 @@ class Functions:
 
     def _load_missed(self) -> None:
         names, self._unloaded = self._unloaded, set()
-        if names and self._context.conversations.is_first_worker and not self._context.is_alone:
+        if names and self._context.command_path.is_first_worker and not self._context.is_alone:
             codes = self._libraries.values
             for name in sorted(names, key=codes.__contains__):  # a deleted library may have the same functions
                 self._load(name, codes.get(name, b""))
@@ -71,7 +71,7 @@ class Functions:
 
     def as_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL into a script. Return it unchanged if its writes cannot be replicated, or need not be."""
-        if self._context.is_alone or self._context.conversations.has_older_nodes or words[0].lower() == b"fcall_ro":
+        if self._context.is_alone or self._context.command_path.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
         function = self._functions.get(words[1].lower())
         text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""

@@ -50,7 +50,7 @@ class Info:
         if context.config.cluster_mode is ClusterMode.SLOTS:
             text = text.replace(b"_mode:standalone", b"_mode:cluster")
             text = text.replace(b"cluster_enabled:0", b"cluster_enabled:1")
-        elif not (context.has_one_owner or context.conversations.has_older_nodes) and KEYSPACE.search(text):
+        elif not (context.has_one_owner or context.command_path.has_older_nodes) and KEYSPACE.search(text):
             text = await self._with_all_keys(text)
         return plain_text(text, session.protocol)
 
@@ -64,7 +64,7 @@ class Info:
         return KEYSPACE.sub(b"".join(b"db%d:keys=%d,expires=%d,avg_ttl=%d\r\n" % row for row in rows), text)
 
     def _own_clients(self) -> dict[str, int]:
-        sessions = self._context.conversations.open_sessions()
+        sessions = self._context.command_path.open_sessions()
         blocked = sum(session.is_blocked for session in sessions)
         return {"connected_clients": len(sessions), "blocked_clients": blocked, **self._tracked()}
 

@@ -47,7 +47,7 @@ class KeyEvents:
 
     def tick(self) -> None:
         self._flags.tick()
-        if self._is_configured and self._context.conversations.is_first_worker:
+        if self._is_configured and self._context.command_path.is_first_worker:
             self._start_listening()
 
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
@@ -92,4 +92,4 @@ class KeyEvents:
         event = EVENT.fullmatch(channel)
         if event is None:
             return False
-        return self._context.conversations.leads(named(int(event[2]), event[3] if event[1] == b"space" else message))
+        return self._context.command_path.leads(named(int(event[2]), event[3] if event[1] == b"space" else message))

@@ -56,7 +56,7 @@ class Keyspace:
             return Later(context.at_leader(session, request(*words))) if session.database else None
         if self._sessions.has_slots and not session.database:  # its clients ask every primary and add up
             return Later(self._here(session, words))
-        if context.has_one_owner and word != "page" and not session.database and context.conversations.is_whole():
+        if context.has_one_owner and word != "page" and not session.database and context.command_path.is_whole():
             return Later(self._here(session, words))  # not for SCAN, whose cursor other nodes must understand
         return Later(self._everywhere(word, session, words))
 
@@ -116,7 +116,7 @@ class Keyspace:
 
     async def _clear(self, session: Session, database: int) -> bytes:
         context = self._context
-        if not context.conversations.is_logged or len(context.near) < context.nodes:
+        if not context.command_path.is_logged or len(context.near) < context.nodes:
             return await self._delete_each(session, database)
         await context.until_logged()
         generation = context.generation

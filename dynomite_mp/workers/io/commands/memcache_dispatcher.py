@@ -61,7 +61,7 @@ class MemcacheDispatcher:
         config: Config,
         _store: DatastoreAddress | None,
     ) -> None:
-        self.context = context = CommandContext(path.conversations, broadcasts, config)
+        self.context = context = CommandContext(path.command_path, broadcasts, config)
         self._ids = path.forms.ids = CasIds(_mark())
         self._replicas = Wait(context)  # reports which nodes lag
         self._flushes: dict[int, asyncio.Future[bytes]] = {}
@@ -87,7 +87,7 @@ class MemcacheDispatcher:
             "mc:flush_all": lambda session, words: Later(self._flush(session, int(words[1]))),
             "mc:gat.long": lambda session, words: Later(self._in_lines(session, words[1], words[2:-1], words[-1])),
         }
-        path.conversations.dispatcher = self
+        path.command_path.dispatcher = self
 
     def set_member(self, is_member: bool) -> None:
         self.context.is_member = is_member
@@ -156,10 +156,10 @@ class MemcacheDispatcher:
             return error_line("other_placement")
         if context.is_alone:
             return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
-        if context.conversations.is_logged and not delay_s:
+        if context.command_path.is_logged and not delay_s:
             number = secrets.randbits(63)
             return await self._prepare_flush(session, number) or await self._flush_by_log(session, number)
-        if context.conversations.is_logged and not any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")):
+        if context.command_path.is_logged and not any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")):
             return await self._delay_flush(session, delay_s)
         is_by_key = not (delay_s or await self._have_all_writes())
         if is_by_key and (refusal := await self._delete_each(session)):
@@ -318,7 +318,7 @@ class MemcacheDispatcher:
             after, keys = elements_of(page)
             cursor = text_of(after)
             names = [key for key in map(text_of, elements_of(keys)) if key != KEY]
-            names += [KEY] * (cursor == b"0" and self.context.conversations.is_logged)
+            names += [KEY] * (cursor == b"0" and self.context.command_path.is_logged)
             deletions = (self.context.send(session, request(b"mc:delete", key)) for key in names)
             if refusal := next(filter(is_error, await asyncio.gather(*deletions)), b""):
                 return refusal
@@ -326,7 +326,7 @@ class MemcacheDispatcher:
 
     def _flush_here(self, number: int, delay_s: int) -> bytes | None:
         """Flush the local datastore at the first call with this number. Return empty bytes until it has answered."""
-        if not self.context.conversations.is_first_worker:
+        if not self.context.command_path.is_first_worker:
             return None
         if number not in self._flushes:
             if self._service is not None:

@@ -63,8 +63,8 @@ class NewerCommands:
         return len(description) > 1 and description[1] != b":%d\r\n" % row.arity
 
     def carry_out(self, row: Described, words: list[bytes]) -> Verdict:
-        if self._context.conversations.has_older_nodes:
+        if self._context.command_path.has_older_nodes:
             return error_line("older_nodes")
         keys = row.keys_of(words) or [b"*"]  # malformed: any datastore will refuse it
         how = transactions.SINGLE if row.access == "write" else transactions.READ
-        return Instead(transactions.unit(keys[:1] if self._context.is_alone else keys, how, [request(*words)]))
+        return Instead(transactions.wrap(keys[:1] if self._context.is_alone else keys, how, [request(*words)]))

@@ -43,11 +43,11 @@ class Outside:
 
     def close_waiting_clients(self) -> None:
         """Call it when the node has been removed. A blocked client still gets an element that is on its way."""
-        conversations = self._context.conversations
-        for session in conversations.open_sessions():
+        command_path = self._context.command_path
+        for session in command_path.open_sessions():
             is_waiting = session.subscriptions or session.is_monitor or session.tracking
             is_blocked = self._blocked.dismiss(session)
             if session.conn is not None and not session.is_at_sentinel and (is_waiting or is_blocked):
                 session.is_closing = True
                 if not is_blocked:
-                    conversations.follow(session.conn)
+                    command_path.follow(session.conn)

@@ -42,7 +42,7 @@ class OwnWrites:
         known = self._known.get((client, key))
         return None if known is None else known[1]
 
-    def is_news(self, client: int, key: bytes, reply: bytes) -> bool:
+    def is_update(self, client: int, key: bytes, reply: bytes) -> bool:
         """Return whether the client needs an invalidation. `reply` is from a GET sent after the notification."""
         known = self._known.get((client, key))
         if known is not None and known[2] == hash(reply):

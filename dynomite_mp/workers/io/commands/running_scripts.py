@@ -70,11 +70,11 @@ class RunningScripts:
         return [one for own in await self._context.broadcasts.ask(whom, "running_scripts") for one in own]
 
     def _own(self) -> list[Running]:
-        conversations = self._context.conversations
-        if not conversations.is_store_slow():
+        command_path = self._context.command_path
+        if not command_path.is_store_slow():
             return []
-        asked = [(words_of(one), owed_ns) for one, _, owed_ns in conversations.unanswered() if one.startswith(b"*")]
-        for payload, owed_ns in conversations.log.unanswered() if conversations.log else ():
+        asked = [(words_of(one), owed_ns) for one, _, owed_ns in command_path.unanswered() if one.startswith(b"*")]
+        for payload, owed_ns in command_path.log.unanswered() if command_path.log else ():
             asked += [(one.args, owed_ns) for one in frame_requests(payload[:SEARCHED_BYTES])[0]]
         return [(as_called(words), owed_ns // 1_000_000) for words, owed_ns in asked if words[0].lower() in SCRIPTS]
 

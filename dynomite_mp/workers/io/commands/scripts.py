@@ -119,7 +119,7 @@ class Scripts:
         context, config = self._context, self._context.config
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
-        is_logged = context.conversations.is_logged
+        is_logged = context.command_path.is_logged
         has_remote = len(context.near) < context.nodes and is_logged
         flushed = SECURITY.first_foreign_database or (config.databases if config.leaves_databases else 0)
         if not (is_sharded or is_logged or flushed):
@@ -172,7 +172,7 @@ class Scripts:
 
     def _forget(self) -> None:
         self._texts.clear()
-        self._context.conversations.plain_scripts.clear()
+        self._context.command_path.plain_scripts.clear()
         self._size_bytes = 0
 
     def _by_text(self, session: Session, words: list[bytes]) -> Verdict:
@@ -183,10 +183,10 @@ class Scripts:
 
     def _note_if_plain(self, session: Session, sent: list[bytes], text: bytes) -> None:
         """Let this client's next calls bypass the dispatcher, if no argument can make them need a guard."""
-        conversations, name, worst = self._context.conversations, sent[0].lower(), [b"EVAL", text, b"0", *NAMES]
-        if name not in PLAIN_IDS or len(text) > CACHED_BYTES or session.is_attended or not conversations.is_logged:
+        command_path, name, worst = self._context.command_path, sent[0].lower(), [b"EVAL", text, b"0", *NAMES]
+        if name not in PLAIN_IDS or len(text) > CACHED_BYTES or session.is_attended or not command_path.is_logged:
             return
-        known = conversations.plain_scripts.setdefault(session.conn, {})
+        known = command_path.plain_scripts.setdefault(session.conn, {})
         if name == b"eval":  # SLOWLOG shows the form that was used last
             known.pop((session.database, PLAIN_IDS[b"evalsha"], name_of(text)), None)
         known.pop((session.database, PLAIN_IDS[b"eval"], text), None)
@@ -223,9 +223,9 @@ class Scripts:
         if self._is_limited(session):
             return Later(self._run_limited(session, words))
         if words[2] == b"0":
-            is_transaction = bool(session.database) or not (context.is_alone or context.conversations.has_older_nodes)
-            if is_transaction and context.conversations.is_logged and words[0].lower() == b"eval":
-                return Instead(transactions.unit([anchor(0)], transactions.SINGLE, [request(*words)]), is_script=True)
+            is_transaction = bool(session.database) or not (context.is_alone or context.command_path.has_older_nodes)
+            if is_transaction and context.command_path.is_logged and words[0].lower() == b"eval":
+                return Instead(transactions.wrap([anchor(0)], transactions.SINGLE, [request(*words)]), is_script=True)
         else:
             is_transaction = context.is_alone and context.config.io_workers > 1 and words[2] != b"1"
         return Later(context.at_leader(session, request(*words))) if is_transaction else None
@@ -239,7 +239,7 @@ class Scripts:
         if is_error(reply := await context.ask_datastore(session, *words)):
             return reply
         await context.broadcasts.ask(context.whom_to_tell(session), verb, *args)
-        if context.conversations.is_logged and session.write_consistency != Consistency.DC_ONE:
+        if context.command_path.is_logged and session.write_consistency != Consistency.DC_ONE:
             peers = self._watch.look().peers
             if 2 * sum(peer.is_reachable for peer in peers) < len(peers):
                 return error_line("no_majority")

@@ -160,7 +160,7 @@ class Sentinel:
 
     def _uninformed(self, session: Session, outlook: Outlook, verb: bytes) -> list[Peer]:
         """Return the other nodes that the reply would name, and that may not know the client's host."""
-        if self._context.conversations.has_older_nodes:  # they take no broadcasts
+        if self._context.command_path.has_older_nodes:  # they take no broadcasts
             return []
         master = self.master_of(session, outlook) if verb in NAMES_MASTER else None
         named = self._readers(session, outlook) if verb == b"replicas" else [master] if master else []
@@ -309,7 +309,7 @@ class Sentinel:
     def _dismiss(self, session: Session) -> None:
         session.is_closing = True
         if session.conn is not None and not self._blocked.dismiss(session):
-            self._context.conversations.follow(session.conn)
+            self._context.command_path.follow(session.conn)
 
     @property
     def _is_in_minority(self) -> bool:
@@ -330,10 +330,10 @@ class Sentinel:
         A blocking command's connection is still read until its reply, so that the element of a client that
         disconnects is put back.
         """
-        conversations = self._context.conversations
+        command_path = self._context.command_path
         while self._must_close_clients:
             refused, self._refused = self._refused, set()
-            for session in conversations.open_sessions():
+            for session in command_path.open_sessions():
                 is_waiting = session.subscriptions or (session.is_blocked and self._is_balanced(session))
                 is_known = session.address in refused or self._hosts.includes(session.address, session)
                 is_moved = is_known or (is_waiting and self._sends_away(session))

@@ -99,7 +99,7 @@ class SentinelHosts:
             self.add(host, wants_replicas=wants_replicas)
         for peer in self._peers:
             is_due = peer.is_reachable and peer.member != self._me and peer.member not in self._fetched
-            if is_due and not self._context.conversations.has_older_nodes:
+            if is_due and not self._context.command_path.has_older_nodes:
                 self._fetched.add(peer.member)
                 self._context.spawn(self._fetch(peer))
 

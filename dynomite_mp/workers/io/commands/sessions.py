@@ -21,6 +21,7 @@ from dynomite_mp.protocol.redis.acl import DEFAULT, User, default_user, guest_of
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import Error, Reply, Status, encode_reply
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.tracking import Tracking
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 
@@ -473,9 +474,8 @@ def _keys_of(words: list[bytes]) -> list[bytes] | None:
     """The keys of a command given by its arguments; None when there is no such command or the keys are malformed."""
     if not words or words[0].lower().decode(errors="replace") not in commands.COMMAND_BY_NAME:
         return None
-    frame = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
     try:
-        found = frame_keys(frame)
+        found = frame_keys(request(*words))
     except ProtocolError:
         return None
     return None if found.error else list(found.keys)

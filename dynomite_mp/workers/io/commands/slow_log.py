@@ -92,7 +92,7 @@ class SlowLog:
         self._leaders, self._leaders_seen_s = leaders, now_s
 
     def on_new_datastore(self) -> None:
-        if self._context.conversations.is_logged:
+        if self._context.command_path.is_logged:
             self._context.spawn(self._read_threshold())
 
     async def _read_threshold(self) -> None:
@@ -106,7 +106,7 @@ class SlowLog:
         """Record the waiting requests at the start of a stall. Called every few milliseconds while it lasts."""
         before_s, self._slow_s = self._slow_s, self._context.loop.time()
         if self._slow_s - before_s > STANDSTILL_S:
-            for asked, session, _ in self._context.conversations.unanswered():
+            for asked, session, _ in self._context.command_path.unanswered():
                 if session and asked.startswith(b"*"):
                     self._waited.append((hash(request(*shortened(words_of(asked)))), time.time(), _sender(session)))
 
@@ -188,7 +188,7 @@ class SlowLog:
 
     @property
     def _covers_datacenter(self) -> bool:
-        return self._context.conversations.is_logged and not self.logs_all
+        return self._context.command_path.is_logged and not self.logs_all
 
     async def _read_datastore(self, *, with_own: bool = False) -> list[slow_entries.Logged]:
         reply = await self._context.send(None, request(b"SLOWLOG", b"GET", ENTRIES_MOST))
@@ -223,7 +223,7 @@ class SlowLog:
 
     async def _reset(self, session: Session, words: list[bytes]) -> bytes:
         await self._context.broadcasts.ask(OWN_NODE, "empty_slow_log")
-        if self._context.conversations.is_logged:
+        if self._context.command_path.is_logged:
             await self._datacenter.reset()
         return await self._context.ask_datastore(session, *words)
 

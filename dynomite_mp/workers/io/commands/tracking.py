@@ -120,7 +120,7 @@ class TrackedClients:
             return b"-%b\r\n" % refusal.detail.encode()
         if tracking.redirect and not any(await self._context.broadcasts.ask(OWN_NODE, "has_client", tracking.redirect)):
             return b"-ERR The client ID you want redirect to does not exist\r\n"
-        if self._context.conversations.has_older_nodes:
+        if self._context.command_path.has_older_nodes:
             return error_line("older_nodes")
         if not (self._clients or await self._changes.begin()):
             return error_line("no_tracking")
@@ -136,12 +136,12 @@ class TrackedClients:
         return OK_LINE
 
     def _remember(self, session: Session, row: Command, keys: list[bytes]) -> None:
-        reader, leads = session.id, self._context.conversations.leads
+        reader, leads = session.id, self._context.command_path.leads
         self._flushed.discard(session)
-        is_at_lead = row.session == "desk" or session.queued or session.is_watching
+        is_at_leader = row.session == "handler" or session.queued or session.is_watching
         for key in keys:
             if session.read_consistency is not Consistency.DC_ONE or (
-                is_at_lead and not leads(named(session.database, key))
+                is_at_leader and not leads(named(session.database, key))
             ):
                 self._read_afar.add(key)
             if key not in self._readers:
@@ -188,7 +188,7 @@ class TrackedClients:
         """Return whether the change may be the client's own. If so, a GET decides whether to invalidate the key."""
 
         def looked(reply: asyncio.Future[bytes]) -> None:
-            if (session := self._sessions.get(client)) and self._own.is_news(client, key, reply.result()):
+            if (session := self._sessions.get(client)) and self._own.is_update(client, key, reply.result()):
                 if session in self._prefixes:
                     self._tell(session, [key])
                 else:

@@ -118,7 +118,7 @@ class Transactions:
     # ---- watching
 
     def _owner_of(self, database: int, name: bytes) -> Owner:
-        return (0, 0) if self._context.is_alone else (database, self._context.conversations.group_of(name))
+        return (0, 0) if self._context.is_alone else (database, self._context.command_path.group_of(name))
 
     async def _watch(self, session: Session, keys: list[bytes]) -> bytes:
         if session.queued:
@@ -161,7 +161,7 @@ class Transactions:
     @property
     def _sets_deadlines(self) -> bool:
         """Whether this node's clock turns an expiry into a deadline. With the log, the leader's clock does."""
-        return not (self._context.is_alone or self._context.conversations.is_logged)
+        return not (self._context.is_alone or self._context.command_path.is_logged)
 
     def _multi(self, session: Session, _words: list[bytes]) -> bytes:
         if session.queued:
@@ -183,20 +183,20 @@ class Transactions:
 
         Return None if the dispatcher needs to see the queued commands or the reply.
         """
-        context, conversations = self._context, self._context.conversations
-        if session.is_watching or session.tracking or conversations.attends_all or conversations.has_older_nodes:
+        context, command_path = self._context, self._context.command_path
+        if session.is_watching or session.tracking or command_path.attends_all or command_path.has_older_nodes:
             return None
         if context.config.distinct_errors:  # the reply must be inspected
             return None
         keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
-        if not keys and conversations.is_logged:
+        if not keys and command_path.is_logged:
             return self._with_scripts_or_messages(session, queued)
         if not self._have_one_owner(session, keys):
             return None
-        return Instead(transactions.unit(keys, transactions.PLAIN, requests), session.end_transaction)
+        return Instead(transactions.wrap(keys, transactions.PLAIN, requests), session.end_transaction)
 
     def _have_one_owner(self, session: Session, keys: Collection[bytes]) -> bool:
-        group_of = self._context.conversations.group_of
+        group_of = self._context.command_path.group_of
         return len(keys) == 1 or len({group_of(named(session.database, key)) for key in keys}) == 1
 
     def _with_scripts_or_messages(self, session: Session, queued: Queued) -> Instead | None:
@@ -219,8 +219,8 @@ class Transactions:
                 return None
         if not self._have_one_owner(session, keys):
             return None
-        unit = transactions.unit(list(keys), transactions.TOGETHER if has_script else transactions.PLAIN, requests)
-        return Instead(unit, session.end_transaction, has_script, partial(self._finish, session, messages))
+        wrapped = transactions.wrap(list(keys), transactions.TOGETHER if has_script else transactions.PLAIN, requests)
+        return Instead(wrapped, session.end_transaction, has_script, partial(self._finish, session, messages))
 
     async def _finish(self, session: Session, messages: dict[int, list[bytes]], reply: bytes) -> bytes:
         """Publish the messages of a transaction that has succeeded, and put their counts into its reply."""

@@ -41,11 +41,11 @@ class Undelivered:
         return reply
 
     def _on_unknown(self, command: bytes, database: int, key: bytes | None, shape: Sequence[Any]) -> None:
-        if self._context.conversations.log is not None:
+        if self._context.command_path.log is not None:
             self._context.spawn(self._recall(command, database, key, Blocking(shape[0], (), 0, *shape[1:])))
 
     async def _recall(self, command: bytes, database: int, key: bytes | None, form: Blocking) -> None:
-        service = self._context.conversations.log
+        service = self._context.command_path.log
         found = await service.recall(command) if service else None
         if found is not None and key is None and not is_error(found):
             found = elements_of(found)[0]

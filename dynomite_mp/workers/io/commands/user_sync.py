@@ -58,7 +58,7 @@ class UserSync:
 
     def tick(self, *, needs_login: bool) -> None:
         context = self._context
-        if context.is_alone or not self._is_shared or not context.conversations.is_first_worker:
+        if context.is_alone or not self._is_shared or not context.command_path.is_first_worker:
             return
         self._ticks += 1
         must_ask = self._is_behind or (needs_login and self._ticks <= FIRST_TICKS)
@@ -96,7 +96,7 @@ class UserSync:
         if not self._hears(sender):
             return None
         try:
-            if context.conversations.is_first_worker:
+            if context.command_path.is_first_worker:
                 with self._in_force.locked() as users:
                     user_file.save(context.config, users)
         except (ConfigError, OSError) as failure:
@@ -104,7 +104,7 @@ class UserSync:
         return context.broadcasts.place, ""
 
     def _on_compare(self, digest: bytes) -> bytes | None:
-        if not self._is_shared or not self._context.conversations.is_first_worker:
+        if not self._is_shared or not self._context.command_path.is_first_worker:
             return None
         if self._in_force.digest() == digest:
             return None

@@ -57,7 +57,7 @@ class Wait:
 
     async def _counts(self) -> AsyncIterator[int]:
         began_ns, serial = time.monotonic_ns(), None
-        while self._context.conversations.is_logged:
+        while self._context.command_path.is_logged:
             serial, copies = await self._context.copies(serial)
             yield max(copies - 1, 0)
         while True:
@@ -74,6 +74,6 @@ class Wait:
 
     def _lagging(self, ago_ns: int) -> tuple[str, int, list[str]]:
         context = self._context
-        addresses = context.conversations.lagging(ago_ns)
+        addresses = context.command_path.lagging(ago_ns)
         places = [place_of(node) for node in context.near if node.address.encode() in addresses]
         return context.broadcasts.place, context.config.io_workers, places

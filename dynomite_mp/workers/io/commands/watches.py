@@ -112,7 +112,7 @@ class Watch:
     times: int = 0
 
 
-class Watches:
+class DirectWatches:
     """The watches of one io worker. A watch is named `id:count`, where count is the number of WATCH commands."""
 
     def __init__(self, context: CommandContext, path: RequestPath, store: DatastoreAddress | None) -> None:

@@ -94,7 +94,7 @@ class LogService(LogHost):
         self.note_conflict = self.conflicts.note
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
         path.log.await_id = self._kind.await_id
-        path.conversations.log = self
+        path.command_path.log = self
         gc.set_threshold(*COLLECT_EVERY)
         self._has_run_alone = True
         self._begin(topology)

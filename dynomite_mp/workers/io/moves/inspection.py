@@ -103,7 +103,7 @@ async def _run(
 
     def note(event: bool | list[bytes]) -> None:
         events.put_nowait(event)
-        path.conversations.make_way()
+        path.command_path.make_way()
 
     link, job = StoreLink(path, context.datastore, context.dialect, note, note), make()
     try:

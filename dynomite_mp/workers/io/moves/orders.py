@@ -60,7 +60,7 @@ class Orders:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        self._path.conversations.make_way()
+        self._path.command_path.make_way()
 
     async def _change(self, verb: str, text: str) -> dict[str, Any]:
         if not self._mover.is_member:

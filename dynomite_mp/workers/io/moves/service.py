@@ -124,7 +124,7 @@ class MoveService:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_soon(self._run)
-            self._path.conversations.make_way()
+            self._path.command_path.make_way()
 
     def _run(self) -> None:
         if self._is_closed:

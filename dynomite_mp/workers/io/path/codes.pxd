@@ -12,7 +12,7 @@ cdef enum:
 cdef uint16_t E_CALL_LOST
 cdef uint16_t E_DATASTORE_DOWN
 cdef uint16_t E_DATASTORE_TIMEOUT
-cdef uint16_t E_NOT_LEAD
+cdef uint16_t E_NOT_LEADER
 cdef uint16_t E_NO_MEMORY
 cdef uint16_t E_NO_OWNER
 cdef uint16_t E_NO_QUORUM

@@ -6,7 +6,7 @@ from dynomite_mp.errors import WIRE_ERRORS
 E_CALL_LOST = WIRE_ERRORS["call_lost"].code
 E_DATASTORE_DOWN = WIRE_ERRORS["datastore_refused"].code
 E_DATASTORE_TIMEOUT = WIRE_ERRORS["datastore_timeout"].code
-E_NOT_LEAD = WIRE_ERRORS["not_lead"].code
+E_NOT_LEADER = WIRE_ERRORS["not_lead"].code
 E_NO_MEMORY = WIRE_ERRORS["out_of_memory"].code
 E_NO_OWNER = WIRE_ERRORS["no_owner"].code
 E_NO_QUORUM = WIRE_ERRORS["no_quorum"].code

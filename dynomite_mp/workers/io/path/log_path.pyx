@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.slices cimport Strings
 from dynomite_mp.membership.route cimport LEVEL_ONE, PLAN_LOCAL, PLAN_ONE_READ
 from dynomite_mp.ipc.counters cimport cell_index
 from dynomite_mp.protocol.buffer cimport buf_consume, buf_len, buf_ptr, buf_shrink_idle
-from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, CommandRow
+from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, CONFLICT_LEADER, CONFLICT_OVERWRITE, CommandRow
 from dynomite_mp.protocol.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, DNODE_VERSION_LOG, EXTENSION_MOST, EXTENSION_NOT_EXECUTED,
 )
@@ -149,29 +149,29 @@ cdef class LogPath:
         have to wait for their replies in any case.
         """
         place.has_several |= source.is_script
-        cdef bint is_lead = place.conflict == CONFLICT_LEAD
-        cdef bint may_go = source.may_follow(place.token, place.has_several, is_lead)
-        if is_lead and may_go:
+        cdef bint needs_leader = place.conflict == CONFLICT_LEADER
+        cdef bint may_go = source.may_follow(place.token, place.has_several, needs_leader)
+        if needs_leader and may_go:
             return True
-        if not is_lead and source.waking_tail > source.queue.head:
+        if not needs_leader and source.waking_tail > source.queue.head:
             return False
         cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
-        if stream < 0 or (stream != source.stream and source.lead_tail > source.queue.head):
+        if stream < 0 or (stream != source.stream and source.leader_tail > source.queue.head):
             return may_go
-        if is_lead:
+        if needs_leader:
             return not source.has_direct_read()
         if may_go and source.awaited_tail <= source.queue.head:
             return True
         if self.in_order is None or row.is_planned or source.queue.tail >= source.write_tail + ORDERED_READS_MOST:
             return may_go
-        place.conflict = CONFLICT_LEAD
+        place.conflict = CONFLICT_LEADER
         return True
 
     cdef int note_order(self, SourceConn source, const CommandRow* row, const Place* place, bint is_split,
                         const char* p, size_t n) except -1:
         """Record that the last queued request goes to a leader."""
         cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
-        source.stream = stream if stream == source.stream or source.lead_tail <= source.queue.head else -1
+        source.stream = stream if stream == source.stream or source.leader_tail <= source.queue.head else -1
         if row.access == ACCESS_WRITE:
             source.write_tail = source.queue.tail
         if row.conflict != CONFLICT_OVERWRITE or (place.flags & WITH_LEVEL) >> LEVEL_SHIFT != LEVEL_ONE:
@@ -195,7 +195,7 @@ cdef class LogPath:
                 for key in self.targets.forms.keys_of(p, n):
                     self.touched.pop(key, None)
             return self.submit(request, row, p, n)
-        if request.conflict == CONFLICT_LEAD or memmem(p, n, <char*>LOG_KEY, len(LOG_KEY)) != NULL:
+        if request.conflict == CONFLICT_LEADER or memmem(p, n, <char*>LOG_KEY, len(LOG_KEY)) != NULL:
             return self.submit(request, row, p, n)  # the leader refuses a key of the log
         if row.id != self.await_id and (request.level != LEVEL_ONE or (
                 self.outbox.runs and (request.is_wide or row.is_planned or self.outbox.has(request.token)))):
@@ -208,7 +208,7 @@ cdef class LogPath:
         each period, which LRU needs, and of a sample of the rest, which LFU needs."""
         cdef uint32_t digest = 2166136261U, mark
         cdef size_t at
-        if self.sample_mask == ~<uint64_t>0 or request.leads_tried & (request.leads_tried - 1):
+        if self.sample_mask == ~<uint64_t>0 or request.replicas_tried & (request.replicas_tried - 1):
             return 0                                # nothing evicts, or this is not the first attempt
         for at in range(min(n, <size_t>HASHED_BYTES_MOST)):
             digest = (digest ^ <unsigned char>p[at]) * 16777619U
@@ -216,7 +216,7 @@ cdef class LogPath:
         self.reads_seen += 0x9E3779B97F4A7C15ULL    # a step of 1 would skip keys that clients read in a cycle
         if self.recent_reads[digest % RECENT_READS] != mark or self.reads_seen >> 32 & self.sample_mask == 0:
             self.recent_reads[digest % RECENT_READS] = mark
-            reader = self.shard_of(request.token), request.leads_tried
+            reader = self.shard_of(request.token), request.replicas_tried
             for key in self.targets.forms.keys_of(p, n):
                 self.touched[key] = reader
             if not self.path.ticking:
@@ -244,17 +244,17 @@ cdef class LogPath:
         return REFUSED
 
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1:
-        """Asks the next replica that is in sync; `leads_tried` has the racks that were asked."""
+        """Asks the next replica that is in sync; `replicas_tried` has the racks that were asked."""
         cdef ShardReads* reads = &self.reads[self.shard_of(request.token)]
         cdef int distance, rack, taken
         for distance in range(self.owners.table.racks):
             rack = (self.owners.table.my_rack + distance) % self.owners.table.racks
-            if rack >= DIRECT_RACKS_MOST or not (reads.racks & ~request.leads_tried) >> rack & 1:
+            if rack >= DIRECT_RACKS_MOST or not (reads.racks & ~request.replicas_tried) >> rack & 1:
                 continue
             if self.owners.table.owner(rack, request.token) == self.owners.table.local_node and not reads.is_served:
                 continue
             self.owners.reads_elsewhere += distance != 0
-            request.leads_tried |= <uint64_t>1 << rack
+            request.replicas_tried |= <uint64_t>1 << rack
             self.note_read(request, p, n)
             taken = self.targets.to_node(request, rack, row, p, n, is_first)
             if taken != DOWN:
@@ -264,11 +264,11 @@ cdef class LogPath:
 
     cdef int submit(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         cdef LogAsker asker
-        cdef bint is_ordered = request.conflict == CONFLICT_LEAD and not request.is_write
+        cdef bint is_ordered = request.conflict == CONFLICT_LEADER and not request.is_write
         if self.service is None:                    # a read that the first io worker has left unanswered
             self.answers.fail(request, E_STATE)
             return REFUSED
-        if not (request.is_write or request.leads_tried):
+        if not (request.is_write or request.replicas_tried):
             self.note_read(request, p, n)
         asker = self.spare_askers.pop() if self.spare_askers else None
         if asker is None or Py_REFCNT(asker) > 1:   # its holder must never answer another client's request

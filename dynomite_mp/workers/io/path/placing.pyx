@@ -10,7 +10,7 @@ from libc.stdlib cimport free, realloc
 
 from dynomite_mp.membership.route cimport LEVEL_EACH_SAFE_QUORUM
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NUMKEYS, KEYS_RANGE, SPLIT_NONE, SPLIT_PAIRS, CommandRow,
+    ACCESS_WRITE, CONFLICT_LEADER, KEYS_NUMKEYS, KEYS_RANGE, SPLIT_NONE, SPLIT_PAIRS, CommandRow,
 )
 from dynomite_mp.protocol.frames cimport KeyWalk, RequestScan, Span
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES
@@ -53,7 +53,7 @@ cdef class Placing:
         place.shard = self.owners.shard_of(place.token)
         if row.access == ACCESS_WRITE and (self.owners.is_logged or self.owners.compat.orders_writes()) and not (
                 place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD)):
-            place.conflict = CONFLICT_LEAD          # a client's reads of the key wait for it, and it waits for them
+            place.conflict = CONFLICT_LEADER          # a client's reads of the key wait for it, and it waits for them
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
         if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1

@@ -8,7 +8,7 @@ from dynomite_mp.protocol.frames cimport RequestScan
 from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.conversations cimport Conversations
+from dynomite_mp.workers.io.path.command_path cimport CommandPath
 from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.owners cimport Owners
@@ -41,7 +41,7 @@ cdef class RequestPath(DataPath):
     cdef readonly Placing placing
     cdef readonly Budgets budgets
     cdef readonly StoreForms forms
-    cdef readonly Conversations conversations
+    cdef readonly CommandPath command_path
     cdef PathSteps steps
     cdef WriteOrder order
     cdef readonly PeerQuestions questions

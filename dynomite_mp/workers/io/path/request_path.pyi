@@ -6,7 +6,7 @@ from dynomite_mp.workers.io.commands.sessions import Sessions
 from dynomite_mp.workers.io.path.answers import Answers
 from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
-from dynomite_mp.workers.io.path.conversations import Conversations
+from dynomite_mp.workers.io.path.command_path import CommandPath
 from dynomite_mp.workers.io.path.log_path import LogPath
 from dynomite_mp.workers.io.path.owners import Owners
 from dynomite_mp.workers.io.path.peer_in_conn import PeerInConn
@@ -28,7 +28,7 @@ class RequestPath(DataPath):
     owners: Owners
     answers: Answers
     forms: StoreForms
-    conversations: Conversations
+    command_path: CommandPath
     targets: Targets
     log: LogPath
     shards: Shards

@@ -12,7 +12,7 @@ io.worker listens, connects and applies settings. commands.sessions answers HELL
     ClientConn.feed                                                 |
       | (b) next_request: where it ends, which command              |
       v                                                             |
-    handle --(c) not just for its key's owner: conversations        |
+    handle --(c) not just for its key's owner: command_path        |
       |      token of the key, shard, group: placing                |
       v                                                             |
     forward --(d) original bytes appended --------------------------+   request -> tail of SourceConn.queue
@@ -45,7 +45,8 @@ from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.dnode.header cimport EXTENSION_RUN, Extension, encode_extension
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED, ROUTING_REFUSED, CommandRow,
+    ACCESS_WRITE, CONFLICT_LEADER, KEYS_NONE, LOCAL_ALL_NODES, LOCAL_PING, ROUTING_ANSWERED, ROUTING_REFUSED,
+    CommandRow,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, arg_is, request_scan_reset
 from dynomite_mp.protocol.split_request cimport SplitRequest
@@ -53,7 +54,7 @@ from dynomite_mp.workers.io.path.budgets cimport Budgets
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.codes cimport E_NO_MEMORY, E_SEVERAL_NODES, E_STATE, MS
 from dynomite_mp.workers.io.path.answers cimport Answers
-from dynomite_mp.workers.io.path.conversations cimport Conversations
+from dynomite_mp.workers.io.path.command_path cimport CommandPath
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.targets cimport Targets
 from dynomite_mp.workers.io.path.log_path cimport LogPath
@@ -133,7 +134,7 @@ cdef class RequestPath(DataPath):
         self.placing = Placing(self, self.owners)
         self.budgets = Budgets(self, self.order, self.owners)
         self.questions = PeerQuestions(self, self.answers)
-        self.conversations = Conversations(self, self.steps, self.owners, self.answers)
+        self.command_path = CommandPath(self, self.steps, self.owners, self.answers)
         self.steps.path = self
         return 0
 
@@ -223,11 +224,11 @@ cdef class RequestPath(DataPath):
         buf_clear(&self.answers.scratch)
         row = self.protocol.row_of(p, scan, &self.answers.scratch)
         if row == NULL:
-            return self.conversations.handle_unknown(client, p, scan)
+            return self.command_path.handle_unknown(client, p, scan)
         client.last_command = row.id
         prepare_sample(self, p, scan, row, client.database)
         if client.is_attended or client.database or not row.is_plain:
-            taken = self.conversations.handle(client, p, scan, row)
+            taken = self.command_path.handle(client, p, scan, row)
         else:
             taken = self.forward(client, p, scan, row,
                                  client.group | (client.write_level if row.access == ACCESS_WRITE
@@ -289,7 +290,7 @@ cdef class RequestPath(DataPath):
         if code == SPLIT and row.access == ACCESS_WRITE and not self.order.may_go(
                 source.group, 0, True, self.answers.rerunning):
             return self.answers.hold(source, 0, True)
-        if row.key_kind != KEYS_NONE and (place.conflict == CONFLICT_LEAD or source.lead_tail > source.queue.head):
+        if row.key_kind != KEYS_NONE and (place.conflict == CONFLICT_LEADER or source.leader_tail > source.queue.head):
             if not self.log.order(source, row, &place, code == SPLIT, p, scan.pos):
                 return self.answers.hold(source, 0, False)
         request = self.admit(source, row, scan.pos)
@@ -308,7 +309,7 @@ cdef class RequestPath(DataPath):
             request_release(request)
             return self.answers.hold(source, order_bucket(place.token),
                                      row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
-        if place.conflict == CONFLICT_LEAD:
+        if place.conflict == CONFLICT_LEADER:
             self.log.note_order(source, row, &place, code == SPLIT, p, scan.pos)
         self.count_request(row, scan.pos)
         if source.in_flight_bytes > self.client_soft_bytes:
@@ -456,7 +457,7 @@ cdef class RequestPath(DataPath):
 
     cdef bint awaits_events(self) noexcept:
         """Return whether a request may be in flight, and no task is waiting for the event loop."""
-        return self.ticking and (<DataPath>self).turns >= self.conversations.busy_turn
+        return self.ticking and (<DataPath>self).turns >= self.command_path.busy_turn
 
     cdef int awaited_fd(self) noexcept:
         cdef DatastoreConn store = <DatastoreConn>self.owners.datastores[0]
@@ -471,8 +472,8 @@ cdef class RequestPath(DataPath):
             self.log.act()
             if self.answers.held:                   # the log's replies may have freed them
                 self.answers.rerun_held()
-        if self.conversations.deferred:
-            self.conversations.start_deferred()
+        if self.command_path.deferred:
+            self.command_path.start_deferred()
         return 0
 
     cdef int after_flush_turn(self) except -1:
@@ -536,8 +537,8 @@ cdef class RequestPath(DataPath):
                 if not self.holds_writes and store.watch_silence(store_silence_ns):
                     self.slab.add(self.cells.store_ejects, 1)
                     self.targets.target_silent(store)
-        if self.conversations.dispatcher is not None and self.conversations.is_store_slow():
-            self.conversations.dispatcher.on_slow_store()
+        if self.command_path.dispatcher is not None and self.command_path.is_store_slow():
+            self.command_path.dispatcher.on_slow_store()
         for item in self.owners.peers:
             if item is not None:
                 peer = <PeerOutConn>item

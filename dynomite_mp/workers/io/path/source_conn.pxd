@@ -30,10 +30,10 @@ cdef class SourceConn(Conn):
     cdef bint is_half_closed        # the other side has sent its last byte
     cdef bint has_whole             # the frame at the head of inbuf is complete and not yet handled
     cdef bint frames_replies        # a peer: each reply needs a header with its request's id
-    cdef uint64_t lead_tail         # position in the queue behind the last request of class lead
-    cdef uint64_t lead_run          # the position where that unbroken run of such requests starts
+    cdef uint64_t leader_tail         # position in the queue behind the last request of class lead
+    cdef uint64_t leader_run          # the position where that unbroken run of such requests starts
     cdef bint is_script             # the request at hand may use keys that it does not name
-    cdef bint has_wide_lead         # an unanswered one of them has keys of several tokens
+    cdef bint is_leader_wide         # an unanswered one of them has keys of several tokens
     # With the replication log: see log_path.order. Each tail is the queue position behind the last such request.
     cdef int64_t stream             # the shard of all unanswered requests of class lead; -1: they have several
     cdef uint64_t awaited_tail      # one whose reply comes only from the leader
@@ -51,7 +51,7 @@ cdef class SourceConn(Conn):
     cdef int flush(self) except -1
     cdef void set_pause(self, uint32_t bit) noexcept
     cdef int clear_pause(self, uint32_t bit) except -1
-    cdef bint may_follow(self, uint32_t token, bint has_several, bint is_lead) noexcept
+    cdef bint may_follow(self, uint32_t token, bint has_several, bint needs_leader) noexcept
     cdef bint has_direct_read(self) noexcept
     cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept

@@ -19,7 +19,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
 from dynomite_mp.protocol.buffer cimport buf_append, buf_len
-from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEAD
+from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEADER
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport PAUSE_BUDGET
 from dynomite_mp.workers.links.request cimport (
@@ -90,27 +90,27 @@ cdef class SourceConn(Conn):
             request_release(request)
         return 0
 
-    cdef bint may_follow(self, uint32_t token, bint has_several, bint is_lead) noexcept:
+    cdef bint may_follow(self, uint32_t token, bint has_several, bint needs_leader) noexcept:
         """Return whether the next request may go now and still keep its order with earlier ones on the same keys.
 
         Commands of class lead on one token go to one leader in order, so they need not wait for each other. Other
         requests wait for their effects. They in turn wait for other requests, including reads, which their effects
         could overtake.
         """
-        cdef uint64_t tail = self.lead_tail
+        cdef uint64_t tail = self.leader_tail
         cdef uint64_t at
         cdef Request* request
-        if self.lead_tail > self.queue.head and (has_several or self.has_wide_lead):
+        if self.leader_tail > self.queue.head and (has_several or self.is_leader_wide):
             return False
-        if is_lead and not self.frames_replies:     # a peer's requests come in hint queue order, independently
-            tail = self.lead_run if self.lead_tail == self.queue.tail else self.queue.tail
+        if needs_leader and not self.frames_replies:     # a peer's requests come in hint queue order, independently
+            tail = self.leader_run if self.leader_tail == self.queue.tail else self.queue.tail
         if tail <= self.queue.head:
             return True
         if has_several or tail - self.queue.head > QUEUE_LOOKED_AT:
             return False
         for at in range(self.queue.head, tail):
             request = self.queue.items[at & self.queue.mask]
-            if request.state != REQUEST_WAITING or (request.conflict == CONFLICT_LEAD) == is_lead:
+            if request.state != REQUEST_WAITING or (request.conflict == CONFLICT_LEADER) == needs_leader:
                 continue
             if request.token == token or request.fragments != NULL:
                 return False
@@ -122,22 +122,22 @@ cdef class SourceConn(Conn):
         self.reads_done = max(self.reads_done, self.queue.head)
         while self.reads_done < self.queue.tail:
             request = self.queue.items[self.reads_done & self.queue.mask]
-            if request.state == REQUEST_WAITING and request.conflict != CONFLICT_LEAD:
+            if request.state == REQUEST_WAITING and request.conflict != CONFLICT_LEADER:
                 return True
             self.reads_done += 1
         return False
 
     cdef void follow(self, bint has_several) noexcept:
         """Record that the last queued request goes to a leader."""
-        if self.lead_tail != self.queue.tail - 1:
-            self.lead_run = self.queue.tail - 1
-        self.has_wide_lead = has_several or (self.has_wide_lead and self.lead_tail > self.queue.head)
-        self.lead_tail = self.queue.tail
+        if self.leader_tail != self.queue.tail - 1:
+            self.leader_run = self.queue.tail - 1
+        self.is_leader_wide = has_several or (self.is_leader_wide and self.leader_tail > self.queue.head)
+        self.leader_tail = self.queue.tail
 
     cdef void wait_for_all(self) noexcept:
         """Make the next requests wait for all queued ones, because one of those has taken another route."""
-        self.has_wide_lead = True
-        self.lead_run = self.lead_tail = self.queue.tail
+        self.is_leader_wide = True
+        self.leader_run = self.leader_tail = self.queue.tail
 
     cdef int finish(self) except -1:
         """Read no more; close when everything is answered and sent."""

@@ -1,6 +1,6 @@
 """The interface through which a part of the request path calls a later part. There is no other way to do so.
 
-    owners -> answers -> store_forms -> targets -> log_path -> conversations
+    owners -> answers -> store_forms -> targets -> log_path -> command_path
 
 Each part holds references to the earlier parts in this order, and calls them directly. Some work belongs to a later
 part, such as sending a read to the next rack. A part requests such work through `Steps`, and request_path implements

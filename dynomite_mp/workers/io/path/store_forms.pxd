@@ -23,7 +23,7 @@ cdef struct Typed:
 
 
 @cython.final
-cdef class Recast:
+cdef class Original:
     cdef bytes request              # in the form used between nodes
     cdef object plan                # None: its reply stays as it is
     cdef uint32_t token
@@ -49,30 +49,31 @@ cdef class StoreForms:
         if self.protocol.for_store != NULL:
             return self.as_text(conn, row, p, n)
         if conn.database or row.is_planned or may_name_database(request.token):
-            return self.recast(conn, request, row, p, n)
+            return self.original(conn, request, row, p, n)
         return conn.enqueue(NULL, 0, p, n)
 
     cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL
-    cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
+    cdef Slot* original(self, DatastoreConn conn, Request* request, const CommandRow* row,
                       const char* p, size_t n) except? NULL
-    cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n)
+    cdef bytes finish(self, DatastoreConn conn, Original original, const char* p, size_t n)
     cdef bytes take_effect(self, const char* p, size_t n)
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1
     cdef list keys_of(self, const char* p, size_t n)
 
 
 cdef inline bint has_plan(const Slot* slot) noexcept:
-    return slot.recast != NULL and type(<object>slot.recast) is not bytes and (<Recast>slot.recast).plan is not None
+    return slot.original != NULL and type(<object>slot.original) is not bytes and (
+        (<Original>slot.original).plan is not None)
 
 
 cdef inline void as_asked(const Slot* slot, const char** p, size_t* n) noexcept:
     # Given the start of a slot's bytes in the output, point p and n at its request in the form used between nodes.
-    if slot.recast == NULL:
+    if slot.original == NULL:
         p[0] += slot.head_len
         n[0] = slot.size - slot.head_len
-    elif type(<object>slot.recast) is bytes:
-        p[0] = <bytes>slot.recast
-        n[0] = len(<bytes>slot.recast)
+    elif type(<object>slot.original) is bytes:
+        p[0] = <bytes>slot.original
+        n[0] = len(<bytes>slot.original)
     else:
-        p[0] = (<Recast>slot.recast).request
-        n[0] = len((<Recast>slot.recast).request)
+        p[0] = (<Original>slot.original).request
+        n[0] = len((<Original>slot.original).request)

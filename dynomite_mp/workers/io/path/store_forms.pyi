@@ -4,7 +4,7 @@ from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.workers.io.commands.execution import Execution
 
 @final
-class Recast: ...
+class Original: ...
 
 @final
 class StoreForms:

@@ -22,7 +22,7 @@ from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_
 
 @cython.no_gc
 @cython.freelist(1024)
-cdef class Recast:
+cdef class Original:
     """The original request, kept in a slot whose output bytes were rewritten.
 
     A memcached request without a plan, which is nearly every one, keeps only its bytes. That saves an object.
@@ -48,7 +48,7 @@ cdef class StoreForms:
 
     cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL:
         cdef object kept = p[:n]
-        cdef Recast recast
+        cdef Original original
         cdef RequestScan scan
         cdef Slot* slot
         cdef bytes text
@@ -63,65 +63,65 @@ cdef class StoreForms:
             self.protocol.for_store(p, self.typed.scan if is_typed else &scan, &self.bare)
             p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if row.has_ids:
-            recast = Recast.__new__(Recast)
-            recast.request, recast.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
-            kept, p, n = recast, text, len(text)
+            original = Original.__new__(Original)
+            original.request, original.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
+            kept, p, n = original, text, len(text)
         slot = conn.enqueue(NULL, 0, p, n)
         if slot != NULL:
             Py_INCREF(kept)
-            slot.recast = <void*>kept
+            slot.original = <void*>kept
             if row.split != SPLIT_NONE and self.protocol.may_join(p, n):
                 conn.join()
         buf_forget(&self.bare)
         return slot
 
-    cdef Slot* recast(self, DatastoreConn conn, Request* request, const CommandRow* row,
+    cdef Slot* original(self, DatastoreConn conn, Request* request, const CommandRow* row,
                       const char* p, size_t n) except? NULL:
-        cdef Recast recast = Recast.__new__(Recast)
+        cdef Original original = Original.__new__(Original)
         cdef RequestScan scan
         cdef Slot* slot
         cdef bytes part
         cdef int database
         buf_clear(&self.bare)
         database = self.protocol.without_database(p, n, &self.bare)
-        recast.request, recast.token = p[:n], request.token
-        recast.is_led = request.mode == PLAN_AT_PRIMARY
+        original.request, original.token = p[:n], request.token
+        original.is_led = request.mode == PLAN_AT_PRIMARY
         p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if database and not conn.has_databases:
-            database, recast.plan = 0, self.execution.refusal("few_databases")
+            database, original.plan = 0, self.execution.refusal("few_databases")
         elif row.is_planned and self.execution is not None:
             request_scan_reset(&scan)
             self.protocol.next_request(p, n, &scan)
-            recast.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
-                                              recast.is_led or not self.owners.compat.repeats_requests())
+            original.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
+                                              original.is_led or not self.owners.compat.repeats_requests())
         if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those ignore the selected database
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)
             enqueue_part(conn, buf_ptr(&self.select), buf_len(&self.select)).kind = SLOT_SELECT
             conn.database = database
-        if recast.plan is not None:
-            for part in recast.plan.parts:
+        if original.plan is not None:
+            for part in original.plan.parts:
                 enqueue_part(conn, part, len(part)).kind = SLOT_PART
-            if recast.plan.gate is not None:
-                conn.shut_gate(recast.plan.gate)
-            part = recast.plan.request
+            if original.plan.gate is not None:
+                conn.shut_gate(original.plan.gate)
+            part = original.plan.request
             p, n = part, len(part)
         slot = enqueue_part(conn, p, n)
-        Py_INCREF(recast)
-        slot.recast = <void*>recast
+        Py_INCREF(original)
+        slot.original = <void*>original
         return slot
 
-    cdef bytes finish(self, DatastoreConn conn, Recast recast, const char* p, size_t n):
+    cdef bytes finish(self, DatastoreConn conn, Original original, const char* p, size_t n):
         """Return the reply to a request that had a plan, and act on the keys that it wrote."""
-        cdef uint64_t owners = self.owners.table.signature(recast.token, True)
+        cdef uint64_t owners = self.owners.table.signature(original.token, True)
         cdef uint32_t token = 0
         cdef bytes key
         cdef list written = []
         if self.protocol.for_store != NULL:
-            return recast.plan(p[:n])
+            return original.plan(p[:n])
         refusal, conn.refusal = conn.refusal, None
-        done = recast.plan.finish(p[:n], refusal)
-        for key in self.keys_of(recast.request, len(recast.request)) if done.is_unsure else ():
+        done = original.plan.finish(p[:n], refusal)
+        for key in self.keys_of(original.request, len(original.request)) if done.is_unsure else ():
             done.keys[key] = None
         for key in done.keys:
             self.owners.token(key, len(key), &token)
@@ -133,7 +133,7 @@ cdef class StoreForms:
                     self.execution.changed(key)
             else:
                 self.execution.changed_elsewhere(key)
-        if recast.is_led:
+        if original.is_led:
             self.done, self.written = done, written
         if done.messages:
             self.execution.publish(done.messages)

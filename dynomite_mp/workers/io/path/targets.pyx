@@ -35,7 +35,7 @@ from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.datastore_conn cimport DatastoreConn
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.steps cimport DOWN, OUT_ERROR, OUT_GOOD, OUT_UNREACHABLE, OUT_UNSENT, Steps
-from dynomite_mp.workers.io.path.store_forms cimport Recast, StoreForms, as_asked, has_plan
+from dynomite_mp.workers.io.path.store_forms cimport Original, StoreForms, as_asked, has_plan
 from dynomite_mp.workers.io.path.value_fit cimport ValueFit
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder, order_bucket
 from dynomite_mp.workers.links.conn cimport Conn
@@ -301,8 +301,8 @@ cdef class Targets:
         return 0
 
     cdef int planned_reply(self, Conn target, Slot* slot, const char* p, size_t n) except -1:
-        cdef bytes reply = self.forms.finish(<DatastoreConn>target, <Recast>slot.recast, p, n)
-        (<Recast>slot.recast).plan = None
+        cdef bytes reply = self.forms.finish(<DatastoreConn>target, <Original>slot.original, p, n)
+        (<Original>slot.original).plan = None
         self.target_reply(target, slot, reply, len(reply), self.protocol.is_error(reply, len(reply)))
         self.forms.done = None
         return 0

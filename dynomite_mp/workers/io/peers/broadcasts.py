@@ -65,7 +65,7 @@ class Broadcasts:
 
     def answered(self, call_id: int, answer: bytes) -> None:
         if call_id in self._calls:
-            self._path.conversations.make_way()
+            self._path.command_path.make_way()
             self._calls.pop(call_id)[0](answer)
         else:
             self._path.questions.answer(call_id, answer)
@@ -90,7 +90,7 @@ class Broadcasts:
             return future
         if not self._unsent:
             self._loop.call_soon(self._send)
-            self._path.conversations.make_way()
+            self._path.command_path.make_way()
         self._unsent.setdefault(whom, []).append(((verb, *args), answers, future))
         return future
 
@@ -103,30 +103,30 @@ class Broadcasts:
                 calls.append((NUMBER, self._sender, next(self._numbers)))
             self._tell(whom, msgpack.packb(calls), partial(_share_out, asked), subjects)
 
-    def _tell(self, whom: str, news: bytes, answered: Answered, subjects: Collection[Subject] = ()) -> None:
+    def _tell(self, whom: str, broadcast: bytes, answered: Answered, subjects: Collection[Subject] = ()) -> None:
         async def tell() -> None:
-            answers = await self._relay.tell(whom, news, subjects)
-            self._path.conversations.make_way()
+            answers = await self._relay.tell(whom, broadcast, subjects)
+            self._path.command_path.make_way()
             answered(answers)
 
         task = self._loop.create_task(tell())
         self._telling.add(task)
         task.add_done_callback(self._telling.discard)
-        self._path.conversations.make_way()
+        self._path.command_path.make_way()
 
-    def _from_node(self, call_id: int, _address: str, news: bytes) -> bool:
+    def _from_node(self, call_id: int, _address: str, broadcast: bytes) -> bool:
         def answer(own: bytes, others: bytes = b"") -> None:
             self._path.questions.answer(call_id, answer_of(own + others))
 
-        asked = msgpack.unpackb(news)
+        asked = msgpack.unpackb(broadcast)
         verb, *args = asked[-1]
         if verb == FORWARD:
             self._relay.forward(args[0], args[1], answer)
-            self._path.conversations.make_way()
+            self._path.command_path.make_way()
         elif verb == NUMBER and not self._note_number(*args):
             answer(msgpack.packb([None] * len(asked)))
         elif self._relay.workers:
-            self._tell(OWN_NODE, news, partial(answer, self._run(asked)))
+            self._tell(OWN_NODE, broadcast, partial(answer, self._run(asked)))
         else:
             answer(self._run(asked))
         return True
@@ -139,9 +139,9 @@ class Broadcasts:
             del self._last_numbers[next(iter(self._last_numbers))]
         return number > last
 
-    def hear(self, news: bytes) -> bytes:
+    def hear(self, broadcast: bytes) -> bytes:
         """Run the handlers for a batch of broadcasts. An unknown verb, as from a newer release, gets no answer."""
-        return self._run(msgpack.unpackb(news))
+        return self._run(msgpack.unpackb(broadcast))
 
     def _run(self, asked: list[list[Any]]) -> bytes:
         packed: bytes = msgpack.packb(

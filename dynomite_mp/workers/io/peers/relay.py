@@ -1,6 +1,6 @@
 """Delivers the broadcasts of an io worker (broadcasts) to other io workers, and returns their answers.
 
-    tell --+--NEWS--> the other io workers of this node --NEWS_ANSWER--> heard
+    tell --+--BROADCAST--> the other io workers of this node --BROADCAST_ANSWER--> heard
            +--DYNO HEAR--> one io worker of each other node, which tells the rest there
            +--DYNO HEAR with FORWARD--> a third node --> the same, if the log takes that route
 
@@ -26,7 +26,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.calls.peer_calls import NEWS, REQUESTS, CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import BROADCAST, REQUESTS, CallError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -62,11 +62,11 @@ class Way:
     @property
     def connection(self) -> tuple[str, int]:
         """Forwarding has its own connection, so that it never delays the answers of the third node itself."""
-        return (self.via, REQUESTS) if self.via else (self.address, NEWS)
+        return (self.via, REQUESTS) if self.via else (self.address, BROADCAST)
 
 
 class Relay:
-    """`workers` are the other io workers of this node, and `to_worker(index, number, news)` sends one a broadcast."""
+    """`workers` are the other io workers of this node, and `to_worker(index, number, broadcast)` sends to one."""
 
     def __init__(
         self,
@@ -119,14 +119,14 @@ class Relay:
         ways = self._ways.get(questions.OWN_DATACENTER, ())
         return [way.place for way in ways if way.sender is not None and not way.sender.done()]
 
-    def forward(self, place: str, news: bytes, answered: Callable[[bytes], object]) -> None:
+    def forward(self, place: str, broadcast: bytes, answered: Callable[[bytes], object]) -> None:
         """Send on another node's broadcast. `answered` gets empty bytes if it may be lost."""
         if ways := self._ways.get(place):
-            self._queue(ways[0], news, ()).add_done_callback(lambda answer: answered(answer.result()))
+            self._queue(ways[0], broadcast, ()).add_done_callback(lambda answer: answered(answer.result()))
         else:
             answered(b"")
 
-    async def tell(self, whom: str, news: bytes, subjects: Collection[Subject] = ()) -> bytes:
+    async def tell(self, whom: str, broadcast: bytes, subjects: Collection[Subject] = ()) -> bytes:
         """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
         loop = asyncio.get_running_loop()
         near: dict[int, asyncio.Future[bytes]] = {}
@@ -134,12 +134,12 @@ class Relay:
             for worker in self.workers:
                 number = next(self._numbers)
                 near[number] = self._asked[number] = loop.create_future()
-                self._to_worker(worker, number, news)
+                self._to_worker(worker, number, broadcast)
         if whom == questions.ALL_NODES_LOCAL_ANSWERS:
             whom = questions.OWN_DATACENTER
             for way in self._ways.get(REMOTE_NODES, ()):
-                self._queue(way, news, subjects)
-        far = {self._queue(way, news, subjects): way for way in self._ways.get(whom, ())}
+                self._queue(way, broadcast, subjects)
+        far = {self._queue(way, broadcast, subjects): way for way in self._ways.get(whom, ())}
         await self._wait(dict(zip(near.values(), self.workers, strict=False)), far)
         for number in near:
             self._asked.pop(number, None)
@@ -164,14 +164,14 @@ class Relay:
         if number in self._asked:
             self._asked.pop(number).set_result(answer)
 
-    def _queue(self, way: Way, news: bytes, subjects: Collection[Subject]) -> asyncio.Future[bytes]:
+    def _queue(self, way: Way, broadcast: bytes, subjects: Collection[Subject]) -> asyncio.Future[bytes]:
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         if way.waiting_bytes > WAITING_BYTES:
             self._lose(way, "it does not take them as fast as they come", [subjects])
             answer.set_result(b"")
             return answer
-        way.waiting.append((news, answer, subjects))
-        way.waiting_bytes += len(news)
+        way.waiting.append((broadcast, answer, subjects))
+        way.waiting_bytes += len(broadcast)
         if way.sender is None or way.sender.done():
             way.sender = asyncio.create_task(self._send(way))
         return answer
@@ -206,8 +206,8 @@ class Relay:
         """The connection may still owe the replies to an attempt that a change of the route has ended."""
         via, (address, kind) = way.via, way.connection
         if via:  # after the partition, TCP's back-off would delay the direct connection for seconds
-            self._calls.disconnect(way.address, NEWS)
-        frames = [questions.hear(msgpack.packb([(FORWARD, way.place, news)]) if via else news) for news in batch]
+            self._calls.disconnect(way.address, BROADCAST)
+        frames = [questions.hear(msgpack.packb([(FORWARD, way.place, one)]) if via else one) for one in batch]
         replies = await self._calls.ask_many(address, frames, kind=kind, is_patient=not way.is_losing)
         answers = [questions.call_answered(reply) for reply, _ in replies]
         if via and not all(answers):

@@ -12,7 +12,7 @@ from dynomite_mp.membership.gossip.membership import Membership
 from dynomite_mp.membership.gossip.own_record import Identity
 from dynomite_mp.membership.gossip.packets import Kind, Writer, decode
 from dynomite_mp.membership.gossip.post import Happened
-from dynomite_mp.membership.gossip.record import Liveness, News, Profile
+from dynomite_mp.membership.gossip.record import Liveness, Profile, Update
 from dynomite_mp.membership.gossip.snapshot import OURS, UNKNOWN, C
 from dynomite_mp.membership.topology import Topology
 
@@ -37,12 +37,12 @@ def row(membership: Membership, host: str):
     return next((r for r in membership.snapshot()[1] if r.host == host), None)
 
 
-def member_news(number: int, *, rack: str, token: int, liveness=Liveness.ALIVE, incarnation=1, host: str = "") -> News:
+def update_of(number: int, *, rack: str, token: int, liveness=Liveness.ALIVE, incarnation=1, host: str = "") -> Update:
     profile = Profile("dc1", rack, (token,), host or f"10.0.0.{number}", 8101)
-    return News(number, 1, incarnation, liveness, NodeState.NORMAL, incarnation, profile=profile)
+    return Update(number, 1, incarnation, liveness, NodeState.NORMAL, incarnation, profile=profile)
 
 
-def tell(membership: Membership, *news: News):
+def tell(membership: Membership, *news: Update):
     data = Writer(99).encode(Kind.RUMOURS, 0, [], [item.encode() for item in news])
     return membership.step(0, ("10.0.0.99", 8101), data)
 
@@ -71,15 +71,15 @@ def test_a_link_decides_about_a_guest():
 
 def test_a_seed_that_turns_out_to_be_a_member_is_shown_once():
     membership = node(seed("10.0.0.2", 5), seed("node-3.example.com", 7))
-    tell(membership, member_news(2, rack="r2", token=5), member_news(3, rack="r2", token=7))
+    tell(membership, update_of(2, rack="r2", token=5), update_of(3, rack="r2", token=7))
     rows = membership.snapshot()[1]
     assert [(r.host, r.flavour) for r in rows] == [("10.0.0.1", OURS), ("10.0.0.2", OURS), ("10.0.0.3", OURS)]
 
 
 def test_a_seed_of_a_member_that_left_does_not_come_back():
     membership = node(seed("10.0.0.2", 5))
-    tell(membership, member_news(2, rack="r2", token=5))
-    tell(membership, member_news(2, rack="r2", token=5, liveness=Liveness.LEFT))
+    tell(membership, update_of(2, rack="r2", token=5))
+    tell(membership, update_of(2, rack="r2", token=5, liveness=Liveness.LEFT))
     assert row(membership, "10.0.0.2") is None
 
 
@@ -133,7 +133,7 @@ def test_c_silence_counts_only_without_a_link():
 
 def test_members_speak_for_themselves():
     membership = node()
-    tell(membership, member_news(2, rack="r2", token=5))
+    tell(membership, update_of(2, rack="r2", token=5))
     outputs = membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},8,10.0.0.77|dc1$r1$1,{WALL_S},8,10.0.0.78"))
     assert not outputs.events
     assert [r.host for r in membership.snapshot()[1]] == ["10.0.0.1", "10.0.0.2"]
@@ -141,19 +141,19 @@ def test_members_speak_for_themselves():
 
 def test_a_c_node_may_take_over_from_a_dead_member():
     membership = node()
-    tell(membership, member_news(2, rack="r2", token=5))
-    tell(membership, member_news(2, rack="r2", token=5, liveness=Liveness.DOWN))
+    tell(membership, update_of(2, rack="r2", token=5))
+    tell(membership, update_of(2, rack="r2", token=5, liveness=Liveness.DOWN))
     membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.7"))
     membership.take_link(0, ("10.0.0.7", 8101), True, is_c=True)
     assert [(r.host, r.flavour) for r in membership.snapshot()[1]] == [("10.0.0.1", OURS), ("10.0.0.7", C)]
-    tell(membership, member_news(2, rack="r2", token=5, incarnation=2))
+    tell(membership, update_of(2, rack="r2", token=5, incarnation=2))
     assert [r.host for r in membership.snapshot()[1]] == ["10.0.0.1", "10.0.0.2"], "it is back"
 
 
 def test_what_c_nodes_are_told():
     membership = node(seed("10.0.0.9", 9))
-    tell(membership, member_news(2, rack="r2", token=5), member_news(3, rack="r3", token=6))
-    tell(membership, member_news(3, rack="r3", token=6, liveness=Liveness.DOWN))
+    tell(membership, update_of(2, rack="r2", token=5), update_of(3, rack="r3", token=6))
+    tell(membership, update_of(3, rack="r3", token=6, liveness=Liveness.DOWN))
     membership.take_guest_records(0, *parse(f"dc1$r4$7,{WALL_S - 50},4,10.0.0.4"))
     membership.tick(20_000)
     records, bad = parse(write(membership.guest_records(WALL_S)))
@@ -186,8 +186,8 @@ def test_text_goes_to_c_nodes_that_can_be_reached():
 def test_news_of_c_nodes_travel_among_our_own():
     first, second = node(), node(number=2)
     first.take_guest_records(0, *parse(f"dc1$r3$7,{WALL_S},4,10.0.0.7"))
-    tell(first, member_news(2, rack="r1", token=2))
-    tell(second, member_news(1, rack="r1", token=1))
+    tell(first, update_of(2, rack="r1", token=2))
+    tell(second, update_of(1, rack="r1", token=1))
     packets = []
     while not any("10.0.0.7" in data.decode("latin-1") for _, data in packets):
         packets = first.tick(first._wakeup_ms).packets

@@ -14,7 +14,7 @@ from dynomite_mp.membership.gossip.membership import Membership
 from dynomite_mp.membership.gossip.own_record import Identity
 from dynomite_mp.membership.gossip.packets import Kind, Packet, Writer, decode
 from dynomite_mp.membership.gossip.post import Happened, Outputs
-from dynomite_mp.membership.gossip.record import Liveness, News, Profile
+from dynomite_mp.membership.gossip.record import Liveness, Profile, Update
 from dynomite_mp.membership.gossip.snapshot import decode_snapshot
 from dynomite_mp.membership.topology import Topology
 from tests.sim.cluster import Cluster
@@ -41,11 +41,11 @@ def joined(number: int = 1, others: int = 0, **more) -> Membership:
     return node
 
 
-def news_of(number: int, **changes) -> News:
-    return replace(News(number, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=profile(number)), **changes)
+def news_of(number: int, **changes) -> Update:
+    return replace(Update(number, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=profile(number)), **changes)
 
 
-def tell(node: Membership, sender: int, *news: News, at_ms: int = 0, kind: Kind = Kind.RUMOURS, body=()) -> Outputs:
+def tell(node: Membership, sender: int, *news: Update, at_ms: int = 0, kind: Kind = Kind.RUMOURS, body=()) -> Outputs:
     data = Writer(sender).encode(kind, 0, body, [item.encode() for item in news])
     return node.step(at_ms, (f"10.0.0.{sender}", 8101), data)
 
@@ -120,7 +120,8 @@ def test_ipv6_nodes_are_nodes():
     node = Membership(Identity(1, 1, Profile("dc1", "r1", (0,), "fd00::1", 8101)), Random(1), 0)
     node.start(0)
     tell(
-        node, 2, News(2, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("dc1", "r1", (9,), "fd00::2", 8101))
+        node, 2,
+        Update(2, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("dc1", "r1", (9,), "fd00::2", 8101))
     )
     topology = Topology.from_plain(msgpack.unpackb(node.to_topology(), strict_map_key=False))
     assert [n.address for n in topology.nodes()] == ["[fd00::1]:8101", "[fd00::2]:8101"]
@@ -229,7 +230,7 @@ def test_answers_to_exchanges_are_limited():
 def test_an_accused_node_protests_with_a_higher_incarnation():
     node = joined()
     before = node.own.member.incarnation
-    accusation = News(1, 1, before, Liveness.SUSPECT, NodeState.NORMAL, before, by=2)
+    accusation = Update(1, 1, before, Liveness.SUSPECT, NodeState.NORMAL, before, by=2)
     outputs = tell(node, 2, accusation, kind=Kind.PING, body=[7, 1])
     assert happened(outputs) == [Happened.REFUTED]
     assert node.own.member.incarnation == before + 1

@@ -19,7 +19,7 @@ from dynomite_mp.membership.gossip.packets import (
     batches,
     decode,
 )
-from dynomite_mp.membership.gossip.record import BadNews, Liveness, News
+from dynomite_mp.membership.gossip.record import BadUpdate, Liveness, Update
 
 BODIES = {
     Kind.PING: [1, 2],
@@ -36,7 +36,7 @@ KEY = b"secret of this cluster"
 @pytest.mark.parametrize("kind", Kind)
 @pytest.mark.parametrize("key", [None, KEY])
 def test_a_packet_survives_the_wire(kind, key):
-    rumour = News(9, 1, 1, Liveness.DOWN, NodeState.NORMAL, 0)
+    rumour = Update(9, 1, 1, Liveness.DOWN, NodeState.NORMAL, 0)
     data = Writer(5, key, stamp=77).encode(kind, 2**64 - 1, BODIES[kind], [rumour.encode()] * 20)
     packet = decode(data, key)
     assert (packet.kind, packet.sender, packet.fingerprint, packet.stamp) == (kind, 5, 2**64 - 1, 77)
@@ -46,7 +46,7 @@ def test_a_packet_survives_the_wire(kind, key):
 
 def test_the_bytes_are_those_of_version_1():
     """Nodes of different versions gossip with each other: a change of these bytes is a new version."""
-    news = News(9, 2, 3, Liveness.DOWN, NodeState.NORMAL, 1, {7: 5}, 4)
+    news = Update(9, 2, 3, Liveness.DOWN, NodeState.NORMAL, 1, {7: 5}, 4)
     data = Writer(5, stamp=6).encode(Kind.PING, 1, [77, 2], [news.encode()])
     assert data.hex() == "444701009601050106924d02919909020302040181070504c0"
 
@@ -67,7 +67,7 @@ def test_every_byte_is_signed():
     for at in range(len(data)):
         changed = bytearray(data)
         changed[at] ^= 1
-        with pytest.raises(BadNews):
+        with pytest.raises(BadUpdate):
             decode(bytes(changed), KEY)
 
 
@@ -75,17 +75,17 @@ def test_a_cut_packet_is_bad_news():
     for kind in Kind:
         for key in (None, KEY):
             data = Writer(5, key).encode(
-                kind, 3, BODIES[kind], [News(9, 1, 1, Liveness.DOWN, NodeState.NORMAL, 0).encode()]
+                kind, 3, BODIES[kind], [Update(9, 1, 1, Liveness.DOWN, NodeState.NORMAL, 0).encode()]
             )
             for end in range(len(data)):
-                with pytest.raises(BadNews):
+                with pytest.raises(BadUpdate):
                     decode(data[:end], key)
 
 
 def test_another_version_is_bad_news():
     data = bytearray(Writer(5).encode(Kind.PING, 0, [1, 2]))
     data[2] += 1
-    with pytest.raises(BadNews):
+    with pytest.raises(BadUpdate):
         decode(bytes(data))
 
 
@@ -96,9 +96,9 @@ def test_a_wrong_body_is_bad_news(kind):
         for value in (None, -1, 2**70 if at else "x", [[]], {"a": 1}, 1.5, True):
             if isinstance(value, int) and value > 2**64:
                 continue
-            with pytest.raises(BadNews):
+            with pytest.raises(BadUpdate):
                 decode(Writer(5).encode(kind, 0, [*good[:at], value, *good[at + 1 :]]))
-        with pytest.raises(BadNews):
+        with pytest.raises(BadUpdate):
             decode(Writer(5).encode(kind, 0, good[:at]))
     decode(Writer(5).encode(kind, 0, [*good, "of a later version"]))
 
@@ -113,14 +113,14 @@ def test_a_wrong_body_is_bad_news(kind):
     ],
 )  # fmt: skip
 def test_nonsense_is_bad_news(content):
-    with pytest.raises(BadNews):
+    with pytest.raises(BadUpdate):
         decode(b"DG\x01\x00" + content)
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_a_packet_or_bad_news(data):
     for head in (b"", b"DG\x01\x00", b"DG\x01\x01"):
-        with contextlib.suppress(BadNews):
+        with contextlib.suppress(BadUpdate):
             decode(head + data)
 
 

@@ -10,21 +10,21 @@ from hypothesis import strategies as st
 from dynomite_mp.enums import NodeState
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.gossip.record import (
-    BadNews,
+    BadUpdate,
     Liveness,
     Member,
-    News,
     Profile,
+    Update,
     decode,
     is_wildcard,
     tokens_text,
 )
 
 PROFILE = Profile("dc1", "r1", (7, 3, 7), "10.0.0.1", 8101, 8102, 22222, "murmur", b"{}", "1.0", 2)
-NEWS = News(5, 2, 9, Liveness.ALIVE, NodeState.NORMAL, 4, {8: 100}, 0, PROFILE)
+BROADCAST = Update(5, 2, 9, Liveness.ALIVE, NodeState.NORMAL, 4, {8: 100}, 0, PROFILE)
 
 
-def packed(news: News) -> list:
+def packed(news: Update) -> list:
     return msgpack.unpackb(news.encode(), strict_map_key=False)
 
 
@@ -33,8 +33,8 @@ def test_tokens_are_sorted_and_distinct():
 
 
 def test_news_survives_the_wire():
-    assert decode(packed(NEWS)) == NEWS
-    bare = News(2**64 - 1, 1, 0, Liveness.SUSPECT, NodeState.JOINING, 0, {}, 3)
+    assert decode(packed(BROADCAST)) == BROADCAST
+    bare = Update(2**64 - 1, 1, 0, Liveness.SUSPECT, NodeState.JOINING, 0, {}, 3)
     assert decode(packed(bare)) == bare
 
 
@@ -67,22 +67,22 @@ def test_a_profile_that_nobody_could_use_is_refused(wrong):
 
 
 def test_a_token_beyond_32_bits_is_not_folded_or_saturated():
-    plain = packed(NEWS)
+    plain = packed(BROADCAST)
     plain[8][2] = b"\0" * 5
-    with pytest.raises(BadNews):
+    with pytest.raises(BadUpdate):
         decode(plain)
 
 
 def test_boot_counts_more_than_incarnation_and_that_more_than_liveness():
     order = [(1, 0, Liveness.ALIVE), (1, 0, Liveness.SUSPECT), (1, 0, Liveness.DOWN), (1, 0, Liveness.LEFT),
              (1, 1, Liveness.ALIVE), (2, 0, Liveness.ALIVE)]  # fmt: skip
-    ranks = [News(1, *rank, NodeState.NORMAL, 0).rank for rank in order]
+    ranks = [Update(1, *rank, NodeState.NORMAL, 0).rank for rank in order]
     assert ranks == sorted(ranks)
     assert len(set(ranks)) == len(ranks)
 
 
 def test_a_member_that_is_gone_shows_down():
-    member = Member(NEWS, PROFILE, 0)
+    member = Member(BROADCAST, PROFILE, 0)
     assert member.shown_state is NodeState.NORMAL
     member.liveness = Liveness.SUSPECT
     assert member.is_present
@@ -91,10 +91,10 @@ def test_a_member_that_is_gone_shows_down():
 
 
 def test_fields_of_later_versions_are_ignored():
-    plain = packed(NEWS)
+    plain = packed(BROADCAST)
     plain[8].append("new")
     plain.append({"new": 1})
-    assert decode(plain) == NEWS
+    assert decode(plain) == BROADCAST
 
 
 REPLACEMENTS = [None, -1, 2**60, 1.5, "x", b"x", [], {}, {1: "x"}, {"x": 1}, True, [1] * 20]
@@ -103,23 +103,23 @@ REPLACEMENTS = [None, -1, 2**60, 1.5, "x", b"x", [], {}, {1: "x"}, {"x": 1}, Tru
 @pytest.mark.parametrize("place", range(9))
 @pytest.mark.parametrize("value", REPLACEMENTS, ids=str)
 def test_a_wrong_field_is_bad_news_or_harmless(place, value):
-    plain = packed(NEWS)
+    plain = packed(BROADCAST)
     plain[place] = value
     if (place, value) in ((6, {}), (8, None)) or (place == 7 and value == 2**60) or (place == 0 and value == 2**60):
-        assert isinstance(decode(plain), News)
+        assert isinstance(decode(plain), Update)
     else:
-        with pytest.raises(BadNews):
+        with pytest.raises(BadUpdate):
             decode(plain)
 
 
 @pytest.mark.parametrize("place", range(11))
 @pytest.mark.parametrize("value", REPLACEMENTS, ids=str)
 def test_a_wrong_profile_field_never_makes_an_unusable_profile(place, value):
-    plain = packed(NEWS)
+    plain = packed(BROADCAST)
     plain[8][place] = value
     try:
         profile = decode(plain).profile
-    except BadNews:
+    except BadUpdate:
         return
     assert profile is not None
     Profile.from_plain(profile.to_plain())
@@ -128,7 +128,7 @@ def test_a_wrong_profile_field_never_makes_an_unusable_profile(place, value):
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(max_size=5) | st.binary(max_size=9),
                     lambda inner: st.lists(inner, max_size=12), max_leaves=30))  # fmt: skip
 def test_anything_is_news_or_bad_news(plain):
-    with contextlib.suppress(BadNews):
+    with contextlib.suppress(BadUpdate):
         decode(plain)
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynomite_mp.enums import NodeState
-from dynomite_mp.membership.gossip.record import LARGEST_ID, Liveness, Member, News, Profile
+from dynomite_mp.membership.gossip.record import LARGEST_ID, Liveness, Member, Profile, Update
 from dynomite_mp.membership.gossip.rumours import FULL_ROOM_BYTES, Rumours
 from dynomite_mp.membership.gossip.view import MEMBERS_LIMIT, Outcome, View, ranges
 
@@ -19,7 +19,7 @@ def profile(place: int = 0, claim: int = 0, host: str = "") -> Profile:
 
 def news(node_id=1, boot=1, incarnation=1, liveness=Liveness.ALIVE, *, place=None, claim=0, edition=1, by=0, **more):
     own = None if place is None else profile(place, claim, f"10.0.{node_id}.{place + 1}")
-    return News(node_id, boot, incarnation, liveness, NodeState.NORMAL, edition, by=by, profile=own, **more)
+    return Update(node_id, boot, incarnation, liveness, NodeState.NORMAL, edition, by=by, profile=own, **more)
 
 
 def listed(view: View) -> list:
@@ -166,7 +166,7 @@ def test_after_an_exchange_both_views_are_equal(first, second, size):
         lacking, wanted = b.compare(low, high, entries)
         for item in lacking:
             a.apply(item, 1)
-        for item in a.full_news(wanted):
+        for item in a.full_update(wanted):
             b.apply(item, 1)
     assert listed(a) == listed(b)
     assert a.fingerprint == b.fingerprint
@@ -189,8 +189,8 @@ def test_a_suspicion_is_not_exchanged():
     view.apply(news(place=0), 0)
     view.apply(news(liveness=Liveness.SUSPECT, by=2), 0)
     assert view.entries() == [[1, 1, 1, Liveness.ALIVE]]
-    assert view.full_news([1, 5])[0].liveness is Liveness.ALIVE
-    assert len(view.full_news([1, 5])) == 1
+    assert view.full_update([1, 5])[0].liveness is Liveness.ALIVE
+    assert len(view.full_update([1, 5])) == 1
 
 
 @pytest.mark.parametrize("count", [0, 1, 3, 4, 10])
@@ -233,7 +233,7 @@ def test_newer_news_displaces_older_and_accusers_add_up():
 
 def test_what_does_not_fit_waits_and_what_never_fits_goes_alone():
     rumours = Rumours()
-    big = News(1, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("d", "r", tuple(range(900)), "h", 1))
+    big = Update(1, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("d", "r", tuple(range(900)), "h", 1))
     rumours.put(big)
     rumours.put(news(2, place=1))
     assert rumours.take(200, 1) == [news(2, place=1).encode()]

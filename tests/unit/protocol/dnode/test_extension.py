@@ -13,7 +13,7 @@ from dynomite_mp.protocol.dnode.frames import (
 from dynomite_mp.protocol.dnode.header import (
     EXTENSION_DATA_SET,
     EXTENSION_EPOCH,
-    EXTENSION_LEAD,
+    EXTENSION_LEADER,
     EXTENSION_LOCAL_ONLY,
     EXTENSION_ORIGIN,
     EXTENSION_STAMP,
@@ -21,7 +21,7 @@ from dynomite_mp.protocol.dnode.header import (
 
 READ = ExtensionFields(clock=1 << 63, flags=EXTENSION_LOCAL_ONLY, protocol=3)
 WRITE = ExtensionFields(
-    fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=5, flags=EXTENSION_LEAD, stamp=4, origin_node=(1 << 64) - 1,
+    fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=5, flags=EXTENSION_LEADER, stamp=4, origin_node=(1 << 64) - 1,
     origin_boot=(1 << 32) - 1, origin_worker=3, sequence=1 << 40, conflict_class=127,
 )  # fmt: skip
 HINT = WRITE._replace(fields=WRITE.fields | EXTENSION_EPOCH | EXTENSION_DATA_SET, epoch=9, data_set=1 << 50)
@@ -36,7 +36,8 @@ def test_what_is_packed_comes_back(fields: ExtensionFields, size: int) -> None:
 
 def test_any_msgpack_reader_reads_it() -> None:
     assert msgpack.unpackb(pack_extension(HINT), strict_map_key=False) == {
-        0: 1, 1: 5, 2: EXTENSION_LEAD, 3: 2, 4: 4, 5: (1 << 64) - 1, 6: (1 << 32) - 1, 7: 3, 8: 1 << 40, 9: 127, 10: 9,
+        0: 1, 1: 5, 2: EXTENSION_LEADER, 3: 2, 4: 4, 5: (1 << 64) - 1, 6: (1 << 32) - 1, 7: 3, 8: 1 << 40, 9: 127,
+        10: 9,
         11: 1 << 50,
     }  # fmt: skip
 

@@ -82,5 +82,5 @@ def test_only_commands_on_keys_make_a_plain_unit(line):
 
 @pytest.mark.parametrize("how", [transactions.SINGLE, transactions.READ])
 def test_the_reply_to_a_single_command_at_a_lead_gets_its_shape(how):
-    asked = transactions.unit([b"h"], how, [request("HGETALL", "h")])
+    asked = transactions.wrap([b"h"], how, [request("HGETALL", "h")])
     assert reshape_frame(COMMAND_IDS["dyno:unit"], asked, encode_reply([b"f", b"v"], 2)) == encode_reply({"f": "v"}, 3)

@@ -49,7 +49,8 @@ def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a
     values = RemoteValues(0, 0, None, seen, {}, 0, {}, ())
     page = Page(0, source, values, Mode.MERGES, seen | {own: 3}, True, False, {})
     waiting = Mock(wraps=KeyWindow(), items=[], marks=None, awaits_value=lambda number: number < 3)
-    verdicts = [judge(page, Marks({writer: Mark(5, 1)}, wish=9), Marks(), one, own) for one in (KeyWindow(), waiting)]
+    windows = KeyWindow(), waiting
+    verdicts = [judge(page, Marks({writer: Mark(5, 1)}, request=9), Marks(), one, own) for one in windows]
     assert [(one.takes, one.publishes) for one in verdicts] == [(False, True), (True, True)]
 
 
@@ -87,7 +88,7 @@ def test_a_shard_that_takes_the_positions_behind_a_skipped_write_asks_for_its_re
     own, source, writer = (origin_of(place, 0, {}) for place in (1, 2, 3))
     values = RemoteValues(0, 0, None, {source: 9, writer: 5}, {}, 0, {}, ())
     pages = [Page(2, source, values, Mode.MERGES, {writer: last}, True, False, {}) for last in (4, 5)]
-    assert [judge(one, Marks(wish=9, supplier=3), Marks(), KeyWindow(), own).asks for one in pages] == [3, 0]
+    assert [judge(one, Marks(request=9, supplier=3), Marks(), KeyWindow(), own).asks for one in pages] == [3, 0]
 
 
 def test_a_shard_that_has_skipped_a_write_never_answers_with_its_stale_value():
@@ -96,7 +97,7 @@ def test_a_shard_that_has_skipped_a_write_never_answers_with_its_stale_value():
     def verdict(last):
         values = RemoteValues(0, 0, None, {source: 9, writer: last}, {}, 0, {}, ())
         page = Page(2, source, values, Mode.MERGES, {source: 9, writer: 5}, True, False, {})
-        found = judge(page, Marks(wish=9), Marks(), KeyWindow(), own, absent=[3], asked=3)
+        found = judge(page, Marks(request=9), Marks(), KeyWindow(), own, absent=[3], asked=3)
         return found.takes, found.publishes
 
     assert [verdict(5), verdict(4)] == [(True, True), (False, False)]

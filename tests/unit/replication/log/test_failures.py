@@ -114,7 +114,7 @@ def test_a_follower_that_is_killed_between_a_flush_and_its_log_ends_like_the_oth
     leader, victim, other = leader_first(world)
     assert ask(leader, "RPUSH", "k", "a", **QUORUM) == 1
     heal = partition(world, [other.member])
-    leader.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
+    leader.ask(transactions.wrap([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
     while stored(victim, "k"):
         world.run(1e-6)
     restart_victim, restart_leader = (FAULTS["kill"](world, one) for one in (victim, leader))

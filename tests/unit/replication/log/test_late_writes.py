@@ -82,7 +82,7 @@ def test_a_write_that_had_ended_counts_as_earlier_however_uncertain_the_clocks_a
 def test_a_later_flush_stays():
     world = started()
     leader, _, second, deliver = overtake(world, "old", [])
-    second.ask(transactions.unit([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
+    second.ask(transactions.wrap([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
     assert world.run(1, lambda: stored(leader, "k") is None)
     deliver()
     settle(world)

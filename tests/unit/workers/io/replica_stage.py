@@ -17,7 +17,7 @@ from typing import Any
 import hiredis
 
 from dynomite_mp.compat.fanout.io.path import FanoutPath
-from dynomite_mp.compat.fanout.io.replication_ring import RemoteLane
+from dynomite_mp.compat.fanout.io.replication_ring import RemoteSender
 from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
@@ -146,8 +146,8 @@ class ReplicaStage(Stage):
         self.mesh.swap(self.topology())
         await self.until(self.mesh.all_up)
 
-    def new_lane(self, write_wait_ms: int = 1000) -> RemoteLane:
-        return RemoteLane(
+    def new_lane(self, write_wait_ms: int = 1000) -> RemoteSender:
+        return RemoteSender(
             self.port.outbound[REPLICATION], self.port.doorbell_of(REPLICATION), self.proxies.to(REPLICATION).outbox,
             self.slab, worker_index=0, boot=1, read_wait_ms=1000, write_wait_ms=write_wait_ms,
         )  # fmt: skip

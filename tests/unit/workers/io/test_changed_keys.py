@@ -36,13 +36,13 @@ def after(*lines):
 def test_only_a_value_that_the_client_knows_is_no_news(lines, known):
     own = after(*lines)
     assert (own.database_of(7, b"k"), own.database_of(8, b"k")) == (3 if known else None, None)
-    assert own.is_news(7, b"k", known or b"$1\r\nv\r\n") == (known is None)
-    assert own.is_news(7, b"k", b"$5\r\nother\r\n") and own.is_news(7, b"k", known or NIL)
+    assert own.is_update(7, b"k", known or b"$1\r\nv\r\n") == (known is None)
+    assert own.is_update(7, b"k", b"$5\r\nother\r\n") and own.is_update(7, b"k", known or NIL)
 
 
 def test_an_expiry_is_news_once():
     own = after("SET k v PX 1")
-    assert [own.is_news(7, b"k", NIL), own.is_news(7, b"k", NIL)] == [True, False]
+    assert [own.is_update(7, b"k", NIL), own.is_update(7, b"k", NIL)] == [True, False]
 
 
 def test_own_writes_are_bounded():

@@ -49,7 +49,7 @@ def test_an_unanswered_broadcast_takes_the_new_route_and_is_missed_only_if_that_
         sender.set_routes({"B": "C"})
         assert await sent.get() == ("c", [questions.hear(msgpack.packb([(relay.FORWARD, "B", b"news")]))])
         assert (await told, way.missed) == (answer, missed)
-        sender._calls.disconnect.assert_called_with("b", relay.NEWS)
+        sender._calls.disconnect.assert_called_with("b", relay.BROADCAST)
 
     asyncio.run(run())
 
@@ -92,7 +92,7 @@ def test_a_broadcast_waits_for_a_node_only_until_it_is_down_and_still_reaches_it
         assert await told == b""
 
         sender.set_unreachable(frozenset())
-        calls.hurry.assert_called_once_with("b", relay.NEWS)
+        calls.hurry.assert_called_once_with("b", relay.BROADCAST)
         back.set()
         await sender._ways["B"][0].sender
         assert await sender.tell("B", b"second") == b"answer"

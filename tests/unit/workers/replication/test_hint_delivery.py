@@ -7,9 +7,9 @@ from typing import Any, cast
 
 import pytest
 
-from dynomite_mp.compat.fanout import hint_lane
-from dynomite_mp.compat.fanout.hint_delivery import HintLanes
-from dynomite_mp.compat.fanout.hint_lane import HintLane, now_ms
+from dynomite_mp.compat.fanout import hint_queue
+from dynomite_mp.compat.fanout.hint_delivery import HintQueues
+from dynomite_mp.compat.fanout.hint_queue import HintQueue, now_ms
 from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.ipc import messages
@@ -77,17 +77,17 @@ class FakeReplica:
         return [key for key in args[0] if key in self.cannot_copy]
 
 
-Body = Callable[[FakeReplica, HintLanes, HintLane], Awaitable[None]]
+Body = Callable[[FakeReplica, HintQueues, HintQueue], Awaitable[None]]
 
 
 def with_lane(path: Path, body: Body, bounds: Bounds | None = None) -> None:
     async def main() -> None:
         replica = FakeReplica()
-        lanes = HintLanes(path, cast(PeerCalls, replica), bounds or Bounds(GIB))
+        lanes = HintQueues(path, cast(PeerCalls, replica), bounds or Bounds(GIB))
         lanes.start()
         try:
             async with asyncio.timeout(20):
-                await body(replica, lanes, lanes.lane(NODE))
+                await body(replica, lanes, lanes.queue(NODE))
         finally:
             lanes.close()
 
@@ -96,12 +96,12 @@ def with_lane(path: Path, body: Body, bounds: Bounds | None = None) -> None:
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hint_lane, "BACKOFF_FIRST_S", 0.001)
-    monkeypatch.setattr(hint_lane, "BACKOFF_MAX_S", 0.002)
-    monkeypatch.setattr(hint_lane, "SETTLE_MS", 1)
+    monkeypatch.setattr(hint_queue, "BACKOFF_FIRST_S", 0.001)
+    monkeypatch.setattr(hint_queue, "BACKOFF_MAX_S", 0.002)
+    monkeypatch.setattr(hint_queue, "SETTLE_MS", 1)
 
 
-def add(lane: HintLane, *payloads: bytes) -> None:
+def add(lane: HintQueue, *payloads: bytes) -> None:
     for payload in payloads:
         assert lane.log.append(payload, now_ms())
     lane.log.write()
@@ -114,7 +114,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def test_stamped_overwrites_are_sent_again_with_their_stamp(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         add(lane, hint(b"SET", b"a", b"1", stamp=500, sequence=7))
         await until(lambda: lane.log.records == 0)
         [(payload, extension)] = replica.writes
@@ -128,7 +128,7 @@ def test_stamped_overwrites_are_sent_again_with_their_stamp(tmp_path: Path) -> N
 
 
 def test_of_several_overwrites_of_one_key_the_newest_is_sent(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         add(lane, *(hint(b"SET", b"a", b"%d" % i, stamp=i) for i in (1, 3, 2)), hint(b"DEL", b"b", stamp=9))
         replica.down = False
@@ -141,7 +141,7 @@ def test_of_several_overwrites_of_one_key_the_newest_is_sent(tmp_path: Path) -> 
 def test_each_increment_is_sent_again_with_its_id(tmp_path: Path) -> None:
     """The replica knows which of them it has; a copy would lose those that only it has."""
 
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         increments = [hint(b"INCR", b"n", conflict_class=COMMUTE, stamp=1, sequence=i, kind=i % 2) for i in (1, 2, 3)]
         add(lane, *increments)
         await until(lambda: lane.log.records == 0)
@@ -153,7 +153,7 @@ def test_each_increment_is_sent_again_with_its_id(tmp_path: Path) -> None:
 
 
 def test_everything_else_becomes_a_copy_of_its_keys_once(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         add(
             lane,
             hint(b"INCR", b"n", conflict_class=COMMUTE, kind=2, stamp=1),
@@ -170,7 +170,7 @@ def test_everything_else_becomes_a_copy_of_its_keys_once(tmp_path: Path) -> None
 
 
 def test_nothing_is_acknowledged_before_the_replica_has_it(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         replica.cannot_copy = {b"n"}
         add(lane, hint(b"SET", b"a", b"1", stamp=5), hint(b"INCR", b"n", conflict_class=COMMUTE))
@@ -193,7 +193,7 @@ def test_nothing_is_acknowledged_before_the_replica_has_it(tmp_path: Path) -> No
      (b"-ERR Storage: Datastore refused connection\r\n", 0)],
 )  # fmt: skip
 def test_a_refusal_that_may_pass_is_tried_again(tmp_path: Path, reply: bytes, flags: int) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         replica.refuses = {b"a": (reply, flags)}
         add(lane, hint(b"SET", b"a", b"1", stamp=5), hint(b"SET", b"b", b"1", stamp=6))
         await until(lambda: len(replica.writes) == 1)
@@ -211,7 +211,7 @@ def test_a_refusal_that_may_pass_is_tried_again(tmp_path: Path, reply: bytes, fl
 def test_a_replica_that_takes_nothing_is_asked_for_one_write_until_it_does(tmp_path: Path, refusal: bytes) -> None:
     """Its datastore loads a copy, say, and what it cannot take yet would only cost both sides their time."""
 
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         keys = [b"k%d" % i for i in range(50)]
         replica.refuses = dict.fromkeys(keys, (refusal, 0))
         add(lane, *(hint(b"SET", key, b"1", stamp=i + 1) for i, key in enumerate(keys)))
@@ -226,7 +226,7 @@ def test_a_replica_that_takes_nothing_is_asked_for_one_write_until_it_does(tmp_p
 
 
 def test_one_write_that_is_refused_keeps_no_others_back(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         replica.refuses = dict.fromkeys((b"a", b"b"), (b"-LOADING wait\r\n", 0))
         add(lane, hint(b"SET", b"a", b"1", stamp=5), hint(b"DEL", b"b", stamp=6))
         await until(lambda: len(replica.asked_for) > 2)
@@ -241,7 +241,7 @@ def test_one_write_that_is_refused_keeps_no_others_back(tmp_path: Path) -> None:
 
 
 def test_nothing_is_on_its_way_to_a_replica_that_is_away(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         add(lane, hint(b"SET", b"a", b"1", stamp=500))
         assert lanes.is_bringing()
@@ -256,7 +256,7 @@ def test_nothing_is_on_its_way_to_a_replica_that_is_away(tmp_path: Path) -> None
 
 
 def test_a_replica_that_asks_for_what_it_missed_is_there(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         assert await replica.handlers["hints"](NODE) == [0, False]
         assert not replica.hurried
         replica.down = True
@@ -270,7 +270,7 @@ def test_a_replica_that_asks_for_what_it_missed_is_there(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("refusal", [b"-BUSYKEY it exists\r\n", WIRE_ERRORS["store_takes_less"].line])
 def test_a_refusal_that_stays_becomes_a_copy(tmp_path: Path, refusal: bytes) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         replica.refuses = {b"a": (refusal, 0)}
         add(lane, hint(b"RESTORE", b"a", b"0", b"x", stamp=5))
         await until(lambda: lane.log.records == 0)
@@ -280,18 +280,18 @@ def test_a_refusal_that_stays_becomes_a_copy(tmp_path: Path, refusal: bytes) -> 
 
 
 def test_a_restart_takes_up_the_logs_it_finds(tmp_path: Path) -> None:
-    async def first(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def first(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         add(lane, *(hint(b"SET", b"k%d" % i, b"1", stamp=i + 1) for i in range(50)))
         await replica.asked.wait()
-        assert lanes.lane(NODE).log.records == 50
+        assert lanes.queue(NODE).log.records == 50
 
-    async def second(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def second(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         await until(lambda: lane.log.records == 0)
         assert len(replica.writes) == 50
         assert [row.name for row in lanes.rows()] == [NODE]
 
-    async def third(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def third(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         add(lane, hint(b"SET", b"last", b"1", stamp=99))
         await until(lambda: lane.log.records == 0)
         assert len(replica.writes) == 1
@@ -302,7 +302,7 @@ def test_a_restart_takes_up_the_logs_it_finds(tmp_path: Path) -> None:
 
 
 def test_records_past_their_age_make_the_lane_dirty(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         lane.log.append(hint(b"SET", b"old", b"1", stamp=1), now_ms() - 5000)
         lane.log.append(hint(b"SET", b"new", b"1", stamp=2), now_ms())
@@ -317,7 +317,7 @@ def test_records_past_their_age_make_the_lane_dirty(tmp_path: Path) -> None:
 
 
 def test_a_write_that_names_no_key_makes_the_lane_dirty(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         add(lane, hint(b"FLUSHALL"))
         await until(lambda: lane.log.records == 0)
         assert lane.log.dirty_reason == DirtyReason.UNSENDABLE
@@ -327,8 +327,8 @@ def test_a_write_that_names_no_key_makes_the_lane_dirty(tmp_path: Path) -> None:
 
 
 def test_a_rate_slows_a_lane_and_loses_nothing(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
-        lane._pace = hint_lane.Pace(1000, now_ms())
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
+        lane._pace = hint_queue.Pace(1000, now_ms())
         add(lane, *(hint(b"SET", b"k%d" % i, b"1", stamp=i + 1) for i in range(150)))
         await lanes.sync()
         await until(lambda: lane.log.records == 0)
@@ -338,7 +338,7 @@ def test_a_rate_slows_a_lane_and_loses_nothing(tmp_path: Path) -> None:
 
 
 def test_an_overflow_makes_every_lane_and_queue_dirty(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         queue = lanes.queue_log("dc2")
         lanes.overflowed([NODE, "127.0.0.3:8101"])
         assert [row.name for row in lanes.rows()] == [NODE, "127.0.0.3:8101", "datacenter dc2"]
@@ -349,7 +349,7 @@ def test_an_overflow_makes_every_lane_and_queue_dirty(tmp_path: Path) -> None:
 
 
 def test_a_c_node_gets_the_overwrites_and_holds_nothing_up(tmp_path: Path) -> None:
-    async def body(replica: FakeReplica, _lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, _lanes: HintQueues, lane: HintQueue) -> None:
         replica.is_c = True
         add(lane, hint(b"INCR", b"n", conflict_class=COMMUTE, stamp=1), hint(b"SET", b"a", b"1", stamp=2))
         await until(lambda: lane.log.records == 0)
@@ -369,7 +369,7 @@ def test_a_failed_sync_is_no_end_of_syncing(tmp_path: Path, monkeypatch: pytest.
 
     monkeypatch.setattr("os.fdatasync", sync)
 
-    async def body(replica: FakeReplica, lanes: HintLanes, lane: HintLane) -> None:
+    async def body(replica: FakeReplica, lanes: HintQueues, lane: HintQueue) -> None:
         replica.down = True
         add(lane, hint(b"SET", b"a", b"1", stamp=5))
         await lanes.sync()

@@ -4,7 +4,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from dynomite_mp.compat.fanout.incomplete_logs import DirtyLanes, who_compares
+from dynomite_mp.compat.fanout.incomplete_logs import DirtyQueues, who_compares
 from dynomite_mp.membership.topology import Node, Topology
 
 LOST = "127.0.0.2:8101"
@@ -30,7 +30,7 @@ async def test_a_replica_is_mended_while_another_datacenter_still_compares() -> 
         Node("far", "r1", "127.0.0.3", 8101, (0,)),
     ]
     hints: Any = SimpleNamespace(logs=lambda: lanes)
-    dirty = DirtyLanes(hints, SimpleNamespace(call=call), call)
+    dirty = DirtyQueues(hints, SimpleNamespace(call=call), call)
     dirty.swap(Topology.build(nodes, version=1))
     async with asyncio.timeout(10):
         dirty.tick()
@@ -55,7 +55,7 @@ async def test_nothing_is_compared_while_what_was_kept_is_brought() -> None:
     lane = SimpleNamespace(dirty_reason=1, dirty_marks=1, oldest_ms=lambda: 1, clear_dirty=lambda: None)
     nodes = [Node("dc", "r1", "127.0.0.1", 8101, (0,), is_local=True), Node("dc", "r2", "127.0.0.2", 8101, (0,))]
     hints: Any = SimpleNamespace(logs=lambda: {LOST: lane})
-    dirty = DirtyLanes(hints, SimpleNamespace(call=call), call)
+    dirty = DirtyQueues(hints, SimpleNamespace(call=call), call)
     dirty.swap(Topology.build(nodes, version=1))
     dirty.tick()
     await asyncio.sleep(0)

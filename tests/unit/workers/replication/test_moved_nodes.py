@@ -7,12 +7,12 @@ from typing import Any, cast
 
 import pytest
 
-from dynomite_mp.compat.fanout.hint_delivery import HintLanes
+from dynomite_mp.compat.fanout.hint_delivery import HintQueues
 from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.calls.peer_calls import CallError, PeerCalls
 
-Steps = Callable[[HintLanes], None]
+Steps = Callable[[HintQueues], None]
 
 
 class AbsentReplica:
@@ -35,7 +35,7 @@ def at(**hosts: str) -> Topology:
 
 def with_lanes(path: Path, steps: Steps) -> None:
     async def main() -> None:
-        lanes = HintLanes(path, cast(PeerCalls, AbsentReplica()), Bounds(1 << 20))
+        lanes = HintQueues(path, cast(PeerCalls, AbsentReplica()), Bounds(1 << 20))
         lanes.start()
         try:
             steps(lanes)
@@ -45,12 +45,12 @@ def with_lanes(path: Path, steps: Steps) -> None:
     asyncio.run(main())
 
 
-def keep(lanes: HintLanes, host: str, *payloads: bytes) -> None:
+def keep(lanes: HintQueues, host: str, *payloads: bytes) -> None:
     for payload in payloads:
-        assert lanes.lane(f"{host}:8101").log.append(payload, 1)
+        assert lanes.queue(f"{host}:8101").log.append(payload, 1)
 
 
-def kept(lanes: HintLanes) -> dict[str, list[bytes]]:
+def kept(lanes: HintQueues) -> dict[str, list[bytes]]:
     """By host, of those that lack something."""
     found = {
         address.rpartition(":")[0]: [payload for *_, payload in one.read(one.acked)[0]]
@@ -60,7 +60,7 @@ def kept(lanes: HintLanes) -> dict[str, list[bytes]]:
 
 
 def test_two_nodes_that_have_changed_places(tmp_path: Path) -> None:
-    def steps(lanes: HintLanes) -> None:
+    def steps(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.2", b="10.0.0.3"))
         keep(lanes, "10.0.0.2", b"for a")
         keep(lanes, "10.0.0.3", b"for b", b"for b too")
@@ -72,24 +72,24 @@ def test_two_nodes_that_have_changed_places(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("payloads", [(), (b"unread",)])
 def test_a_node_that_is_back_where_it_was_once(tmp_path: Path, payloads: tuple[bytes, ...]) -> None:
-    def steps(lanes: HintLanes) -> None:
+    def steps(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.2"))
         lanes.swap(at(a="10.0.0.3"))
         keep(lanes, "10.0.0.3", b"missed")
         keep(lanes, "10.0.0.2", *payloads)
         lanes.swap(at(a="10.0.0.2"))
         assert kept(lanes) == {"10.0.0.2": [*payloads, b"missed"]}
-        assert lanes.lane("10.0.0.2:8101").log.records == 1 + len(payloads)
+        assert lanes.queue("10.0.0.2:8101").log.records == 1 + len(payloads)
 
     with_lanes(tmp_path, steps)
 
 
 def test_a_node_that_moved_while_this_one_was_down(tmp_path: Path) -> None:
-    def before(lanes: HintLanes) -> None:
+    def before(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.2"))
         keep(lanes, "10.0.0.2", b"missed")
 
-    def after(lanes: HintLanes) -> None:
+    def after(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.3"))
         assert kept(lanes) == {"10.0.0.3": [b"missed"]}
 
@@ -98,7 +98,7 @@ def test_a_node_that_moved_while_this_one_was_down(tmp_path: Path) -> None:
 
 
 def test_a_log_that_had_left_when_the_process_ended(tmp_path: Path) -> None:
-    def before(lanes: HintLanes) -> None:
+    def before(lanes: HintQueues) -> None:
         keep(lanes, "10.0.0.2", b"missed")
 
     with_lanes(tmp_path, before)
@@ -106,26 +106,26 @@ def test_a_log_that_had_left_when_the_process_ended(tmp_path: Path) -> None:
     with_lanes(tmp_path, lambda lanes: assert_kept(lanes, {"10.0.0.3": [b"missed"]}))
 
 
-def assert_kept(lanes: HintLanes, expected: dict[str, list[bytes]]) -> None:
+def assert_kept(lanes: HintQueues, expected: dict[str, list[bytes]]) -> None:
     assert kept(lanes) == expected
 
 
 def test_a_node_whose_address_another_took_is_compared(tmp_path: Path) -> None:
     """The other may have got its writes."""
 
-    def steps(lanes: HintLanes) -> None:
+    def steps(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.2"))
         keep(lanes, "10.0.0.2", b"for a")
         lanes.swap(at(b="10.0.0.2"))
         lanes.swap(at(a="10.0.0.3", b="10.0.0.2"))
-        assert lanes.lane("10.0.0.3:8101").log.dirty_reason == DirtyReason.MOVED
-        assert not lanes.lane("10.0.0.2:8101").log.dirty_reason
+        assert lanes.queue("10.0.0.3:8101").log.dirty_reason == DirtyReason.MOVED
+        assert not lanes.queue("10.0.0.2:8101").log.dirty_reason
 
     with_lanes(tmp_path, steps)
 
 
 def test_a_node_that_is_out_of_sight_for_a_while_keeps_its_log(tmp_path: Path) -> None:
-    def steps(lanes: HintLanes) -> None:
+    def steps(lanes: HintQueues) -> None:
         lanes.swap(at(a="10.0.0.2"))
         keep(lanes, "10.0.0.2", b"missed")
         lanes.swap(at())

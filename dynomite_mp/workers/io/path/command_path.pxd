@@ -1,4 +1,4 @@
-# Declarations of conversations.pyx: connects the request path to the dispatcher.
+# Declarations of command_path.pyx: connects the request path to the dispatcher.
 
 cimport cython
 from libc.stdint cimport uint64_t
@@ -17,7 +17,7 @@ from dynomite_mp.workers.links.request cimport Request
 
 
 @cython.final
-cdef class Conversations:
+cdef class CommandPath:
     cdef DataPath path
     cdef const Protocol* protocol
     cdef Steps steps
@@ -58,7 +58,7 @@ cdef class Conversations:
 
 @cython.final
 cdef class Asker(SourceConn):
-    cdef Conversations conversations
+    cdef CommandPath command_path
     cdef bytes request
     cdef int database
     cdef object future
@@ -67,7 +67,7 @@ cdef class Asker(SourceConn):
 
 @cython.final
 cdef class OwedReply:
-    cdef Conversations conversations
+    cdef CommandPath command_path
     cdef ClientConn client
     cdef Request* request
     cdef object awaited             # the future of a reply that the task needs, or None

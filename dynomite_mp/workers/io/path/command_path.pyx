@@ -18,8 +18,8 @@ from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 from dynomite_mp.membership.route cimport LEVEL_ONE, LEVEL_QUORUM
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEAD, CONFLICT_OVERWRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING, LOCAL_RESET,
-    ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_DISPATCHER,
+    ACCESS_WRITE, CONFLICT_LEADER, CONFLICT_OVERWRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING,
+    LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_DISPATCHER,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
@@ -41,7 +41,7 @@ cdef enum:
     UNANSWERED_BYTES = 1048576
 
 
-cdef class Conversations:
+cdef class CommandPath:
     def __cinit__(self, DataPath path, Steps steps, Owners owners, Answers answers):
         self.path = path
         self.protocol = path.protocol
@@ -134,7 +134,7 @@ cdef class Conversations:
         owed = self.owe(client, size)
         client.in_flight_bytes += owed.request.size
         if verdict.may_overlap:
-            owed.request.conflict = CONFLICT_LEAD   # it is no read, for which a later write would have to wait
+            owed.request.conflict = CONFLICT_LEADER   # it is no read, for which a later write would have to wait
             if is_deferred:
                 owed.task, owed.position = verdict.task, client.queue.tail - 1
                 self.deferred.setdefault(client, []).append(owed)
@@ -151,7 +151,7 @@ cdef class Conversations:
 
     cdef OwedReply owe(self, ClientConn client, size_t size):
         cdef OwedReply owed = OwedReply.__new__(OwedReply)
-        owed.conversations, owed.client, owed.request = self, client, request_new()
+        owed.command_path, owed.client, owed.request = self, client, request_new()
         if owed.request == NULL or queue_push(&client.queue, owed.request) < 0:
             raise MemoryError
         owed.request.client = <void*>client
@@ -187,7 +187,7 @@ cdef class Conversations:
             return 0
         asker = Asker.__new__(Asker)
         asker.path = asker.poll = self.path
-        asker.conversations, asker.asking = self, client.session
+        asker.command_path, asker.asking = self, client.session
         asker.future = self.dispatcher.context.loop.create_future()
         asker.is_inner = asker.frames_replies = True
         asker.in_flight_bytes, asker.in_flight_weight = request.size, request.weight
@@ -311,7 +311,7 @@ cdef class Conversations:
     def ask(self, bytes request, int database, session, future):
         cdef Asker asker = Asker.__new__(Asker)
         asker.path = asker.poll = self.path
-        asker.conversations, asker.request, asker.database, asker.future = self, request, database, future
+        asker.command_path, asker.request, asker.database, asker.future = self, request, database, future
         asker.is_inner = asker.frames_replies = True    # so each reply passes emit
         if session is not None:
             asker.asking = session
@@ -416,14 +416,14 @@ cdef class Asker(SourceConn):
     """The source of one request of a task."""
 
     cdef int feed(self) except -1:
-        return self.conversations.send_bytes(self, self.request, self.database)
+        return self.command_path.send_bytes(self, self.request, self.database)
 
     cdef int emit(self, Request* request, const char* p, size_t n) except -1:
         self.poll.graveyard.append(self)            # keeps it alive, because the caller holds no reference
-        self.conversations.askers.discard(self)
+        self.command_path.askers.discard(self)
         if not self.future.done():
             self.future.set_result(p[:n])
-        return self.conversations.make_way()
+        return self.command_path.make_way()
 
 
 cdef class OwedReply:
@@ -436,11 +436,11 @@ cdef class OwedReply:
     def give(self, bytes reply):
         if self.request.state != REQUEST_WAITING:   # the client has gone
             return
-        self.conversations.path.read_clock()
-        time_command(self.conversations.path.slab, self.request.command,
-                     self.conversations.path.now_ns - self.request.started_ns)
+        self.command_path.path.read_clock()
+        time_command(self.command_path.path.slab, self.request.command,
+                     self.command_path.path.now_ns - self.request.started_ns)
         self.client.deliver(self.request, reply, len(reply))
-        self.conversations.follow(self.client)
+        self.command_path.follow(self.client)
         if self.client.is_finishing and not self.client.is_half_closed:
             buf_clear(&self.client.inbuf)           # input after the request that closes it is ignored
         self.client.clear_pause(PAUSE_AWAITED)

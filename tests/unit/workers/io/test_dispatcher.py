@@ -55,7 +55,7 @@ async def test_no_reply_of_another_database_is_taken(stage):
 
 
 async def test_older_nodes_are_sent_no_unit_and_no_database(stage):
-    stage.path.conversations.has_older_nodes = True
+    stage.path.command_path.has_older_nodes = True
     client = await stage.client()
     for lines in (("MULTI", "INCR a", "EXEC"), ("SELECT 1", "INCR a")):
         assert "older release" in [str(await client.call(*line.split())) for line in lines][-1]

@@ -1,6 +1,6 @@
 """One replica's missed writes: what is re-sent, what becomes a key copy, and when the replica has it.
 
-A lane reads its log from the acknowledged position on, a batch at a time, and goes on when the replica has all of the
+A queue reads its log from the acknowledged position on, a batch at a time, and goes on when the replica has all of the
 batch. What it is not: it does not copy a key (the replica does, see catch_up), and knows of no other
 replica (hint_delivery does).
 
@@ -73,7 +73,7 @@ class Batch:
         return not self.writes and not self.copies
 
 
-class HintLane:
+class HintQueue:
     """Brings the records of one log to one replica."""
 
     def __init__(

@@ -9,7 +9,7 @@ from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.source_conn import SourceConn
 
 @final
-class Conversations:
+class CommandPath:
     """Connects the request path to the dispatcher, for requests that do not simply go to their key's owner."""
 
     dispatcher: Dispatcher | MemcacheDispatcher | None
