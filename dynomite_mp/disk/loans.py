@@ -190,6 +190,7 @@ class Loans:
             refused = [refusal or self.limit.refusal(job.grown) for job, refusal in zip(jobs, refused, strict=True)]
         going = [job for job, refusal in zip(jobs, refused, strict=True) if refusal is None]
         requests = [one for job in going for one in job.requests]
+        self.large_values.note(max(map(len, requests), default=0))  # such as a RESTORE
         self._expire_fields((name for job in going for name in job.names), at_ms)
         said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():

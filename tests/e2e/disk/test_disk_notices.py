@@ -20,6 +20,17 @@ def test_the_store_tells_of_loading_a_large_hash_and_of_writing_it_back(tmp_path
         assert [one // 1_000_000 for one in notices if one] == [2, 2] and notices[-1] == 0
 
 
+def test_the_store_tells_of_restoring_a_large_value_and_of_its_first_write_back(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as listener:
+        store.call("HSET", "h", *(word for at in range(2000) for word in (at, "v" * 1000)))
+        dump = store.call("DUMP", "h")
+        listener.call("CLIENT", "CAPA", "large-values")
+        store.call("RESTORE", "copy", 0, dump)
+        store.checkpoint()
+        listener.send("ECHO", "end")
+        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one] == [2, 2]
+
+
 @pytest.mark.parametrize("notices", [b":999999999\r\n:0\r\n", b":1000\r\n", b"-ERR an earlier release\r\n"])
 def test_a_wait_ends_with_the_turn_or_when_the_size_no_longer_explains_it(notices):
     async def run():
