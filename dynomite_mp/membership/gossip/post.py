@@ -127,6 +127,10 @@ class Post:
         """A packet with these records and nothing else."""
         self._put(to, Kind.RECORDS, body, records)
 
+    def send_empty_exchange(self, to: Address) -> None:
+        """Probe a node of another cluster. Unlike a PING, this makes no release take or ask for any records."""
+        self._put(to, Kind.EXCHANGE, (self.sequence(), 0, 0, []), ())
+
     def _put(self, to: Address, kind: Kind, body: Sequence[Any], rumours: Sequence[bytes]) -> None:
         address = address_hash(self._view.own.address) if self._view.own else 0
         changes = self._view.address_changes.get(self._writer.sender, 0)

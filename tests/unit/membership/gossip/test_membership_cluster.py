@@ -280,6 +280,35 @@ def test_members_that_moved_together_and_met_each_other_first_rejoin(has_id, see
     assert all(holds_place(node, [*moved, last]) and len(node.m.view.present()) == 2 for node in [*moved, last])
 
 
+@pytest.mark.parametrize("has_id", [False, True])
+@pytest.mark.parametrize("stopped", [2, 3])
+def test_a_running_copy_does_not_take_over_while_all_its_originals_restart(stopped, has_id):
+    cluster = small(3)
+    copies = start_copies(cluster, cluster.nodes[:2], has_id=has_id)
+    members = cluster.nodes[:stopped]
+    for step in [node.crash for node in members] + [node.start for node in reversed(members)]:
+        run(cluster, 8000)
+        step()
+    run(cluster, 8000)
+    assert all(holds_place(node, cluster.nodes) and node.m.announced for node in cluster.nodes)
+    assert all(len(copy.m.view.members) == 1 for copy in copies)
+
+
+@pytest.mark.parametrize("has_id", [False, True])
+def test_copies_replace_stopped_members_after_a_restart(has_id):
+    cluster = small(3)
+    *former, last = cluster.nodes
+    copies = start_copies(cluster, former, has_id=has_id)
+    run(cluster, 6000)
+    for node in former + copies:
+        node.crash()
+    for copy in copies:
+        copy.cluster = cluster
+        copy.start()
+    run(cluster, 15000)
+    assert all(holds_place(node, [*copies, last]) for node in [*copies, last])
+
+
 def test_a_restarted_copy_does_not_replace_a_member_that_is_down():
     cluster = small(3)
     member, *peers = cluster.nodes
