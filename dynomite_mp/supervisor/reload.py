@@ -11,10 +11,11 @@ from typing import Any
 
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
-from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls
+from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls, Seed, Server
 from dynomite_mp.supervisor.boot import BootError, StartOptions, read_config
 
 UNCHANGED = "the node goes on as it was"
+OVERRIDABLE = ("read_consistency", "write_consistency", "log_level")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,14 +28,21 @@ class Verdict:
     failed: bool = False
 
 
-def read_again(options: StartOptions, current: Config) -> Verdict:
+def read_again(options: StartOptions, current: Config, in_force: Mapping[str, Any] | None = None) -> Verdict:
+    """`in_force` has the values that were set since the start, for example at the admin port."""
     if options.conf is None:
         return Verdict(("there is no configuration file, so nothing was read",))
     try:
         new = read_config(options)
     except BootError as error:
         return Verdict((*str(error).splitlines(), UNCHANGED), failed=True)
-    return compare(current, new)
+    verdict = compare(current, new)
+    overrides = tuple(
+        f"{key} stays {_shown(value)}, as set at run time; the configuration has {_shown(getattr(new, key))}"
+        for key, value in (in_force or {}).items()
+        if key in OVERRIDABLE and key not in verdict.changes and _shown(value).upper() != _shown(getattr(new, key))
+    )
+    return dataclasses.replace(verdict, lines=verdict.lines + overrides)
 
 
 def compare(current: Config, new: Config) -> Verdict:
@@ -65,4 +73,8 @@ def _word(value: Any) -> Any:
 def _shown(value: Any) -> str:
     if isinstance(value, tuple):
         return "[" + ", ".join(map(_shown, value)) + "]"
+    if isinstance(value, Seed):
+        return f"{value.address}:{value.rack}:{value.datacenter}:{','.join(map(str, value.tokens))}"
+    if isinstance(value, Server):
+        return f"{value.address}:{value.weight}"
     return str(value.value if isinstance(value, PeerTls | ClientAuth | ClientUser) else _word(value))

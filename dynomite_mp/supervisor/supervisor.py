@@ -364,7 +364,7 @@ class Supervisor:
         begun_ns = time.monotonic_ns()
         self.parts.notifier.reloading(begun_ns // 1000)
         self.reopen_logs()
-        verdict = reload.read_again(self.parts.options, self.config)
+        verdict = reload.read_again(self.parts.options, self.config, self.settings)
         if not verdict.failed and (problem := self._credentials.read(verdict.config or self.config)):
             verdict = reload.Verdict((problem, reload.UNCHANGED), failed=True)
         for line in verdict.lines:

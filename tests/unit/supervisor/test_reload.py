@@ -70,3 +70,20 @@ def test_the_command_line_stays_above_the_file(tmp_path):
     path.write_text("dyn_o_mite:\n  listen: 127.0.0.1:8102\n  dyn_listen: 127.0.0.1:8101\n  log_level: 3\n")
     options = StartOptions(str(path), verbosity=7)
     assert "nothing has changed" in reload.read_again(options, read_config(options)).lines[0]
+
+
+def test_a_level_from_the_admin_port_is_named_if_the_file_has_another(tmp_path):
+    path = tmp_path / "node.yml"
+    ports = "  listen: 127.0.0.1:8102\n  dyn_listen: 127.0.0.1:8101\n"
+    path.write_text(f"dyn_o_mite:\n{ports}  write_consistency: DC_QUORUM\n")
+    options = StartOptions(str(path))
+    in_force = {"write_consistency": "dc_one", "read_consistency": "dc_one", "node_state": "standby"}
+    assert reload.read_again(options, read_config(options), in_force).lines[1:] == (
+        "write_consistency stays dc_one, as set at run time; the configuration has DC_QUORUM",
+    )
+
+
+def test_seeds_and_servers_are_shown_as_in_the_file():
+    changes = {"dyn_seeds": ["10.0.0.2:8101:b:dc:7"], "servers": ["10.0.0.3:6379:1"], "tokens": "7"}
+    text = "".join(reload.compare(config.build(BASE), config.build({**BASE, **changes})).lines)
+    assert "[10.0.0.2:8101:b:dc:7]" in text and "[10.0.0.3:6379:1]" in text
