@@ -68,6 +68,8 @@ class Applier:
                 break
             except Rejected as rejection:
                 _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)
+        if writes.has_keyless:
+            self._transactions.note_flushes(writes)
         if not are_expected(writes, replies):
             _note_failures(applied, writes, seqs, replies)
         return applied

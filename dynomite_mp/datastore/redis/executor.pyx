@@ -154,6 +154,8 @@ cdef class RedisExecutor:
                 self.finish_calls(plan, calls, entry)
             else:
                 self.finish(plan, own, entry)
+            if plan.writes.has_keyless:
+                self.connection.note_flushes(plan.writes)
             if self.watched and plan.writes.count:
                 self.watches.note_writes(plan.writes)
         if entry.has_unknown:

@@ -63,7 +63,7 @@ class RedisStore:
         self._applier = Applier(self._transactions, self._rights)
         self.apply = self._applier.apply
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
-        self._is_near_limit = self._is_on_disk = False
+        self._is_near_limit = self._is_on_disk = self._can_evict = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
 
     @property
@@ -131,17 +131,17 @@ class RedisStore:
         yield from self._read_policy()
         yield from self._own_clock.open()
         yield from self._fence.close_older_connections()
-        yield from self._transactions.note_counts()
-        stored = yield from self._transactions.read_record()
+        stored = yield from self._transactions.first_record(self._can_evict)
         return stored and record_in(stored, self._owns)
 
     def _note_largest(self, reply: bytes) -> None:
         self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", reply) or LARGEST_BYTES
 
-    def _read_policy(self) -> Job[None]:
+    def _read_policy(self, has_evicted: bool = False) -> Job[None]:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
+        self._can_evict = b"\nmaxmemory:" in memory and not self._is_on_disk
         is_bounded = b"\nmaxmemory:" in memory and b"\nmaxmemory:0\r" not in memory
-        self._transactions.evicts = is_bounded and b"maxmemory_policy:noeviction" not in memory
+        self._transactions.evicts = has_evicted or (is_bounded and b"maxmemory_policy:noeviction" not in memory)
         self._transactions.evicts_record = is_bounded and b"maxmemory_policy:allkeys" in memory
         limit_bytes = _number(rb"\nmaxmemory:", memory) * (1 if self.evicts else ROOM_SHARE)
         is_near = _number(rb"\nused_memory:", memory) > limit_bytes
@@ -160,11 +160,11 @@ class RedisStore:
 
     def check(self) -> Job[None]:
         self._transactions.full_checks = max(self._transactions.full_checks - 1, 0)
-        yield from self._read_policy()
-        yield from self.verify()
+        has_evicted = yield from self._transactions.check(self._can_evict)
+        yield from self._read_policy(has_evicted)
 
     def verify(self) -> Job[None]:
-        return self._transactions.check()
+        return self._transactions.verify()
 
     def may_expire_early(self, skew_ms: int) -> Job[bool]:
         return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)

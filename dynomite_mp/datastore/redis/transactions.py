@@ -12,7 +12,7 @@ result, so the record is read behind it. A script has no WATCH, so it only repla
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
@@ -22,7 +22,7 @@ from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
 from dynomite_mp.errors import Fate
-from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.redis.framer import frame_requests
 from dynomite_mp.protocol.redis.refusals import fate
@@ -44,7 +44,9 @@ end
 return replies"""
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
-FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=\d+")
+FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=(\d+)")
+EVICTIONS: Final = re.compile(rb"\nevicted_keys:(\d+)")
+FLUSHING: Final = re.compile(rb"\*\d\r\n\$\d\r\n(?:flushall|flushdb|swapdb)\r", re.IGNORECASE)
 SCRIPT: Final = re.compile(rb"\*\d+\r\n\$\d\r\nEVAL")
 NOTE_BYTES_LEAST: Final = 8  # of one call in a script's reply
 EXCHANGE_BYTES: Final = 8 << 20
@@ -85,7 +87,8 @@ class Transactions:
         self.full_checks = 0  # for so many checks after a refusal, it does not count as having room
         self.has_successor = False
         self.evicts_record = False  # a policy for keys with deadlines cannot
-        self._counts = b"", b""  # of evictions and of flushes, from before the record was last seen
+        # Of evictions and of flushes, from before the record was last seen. None: the datastore cannot evict.
+        self._counts: tuple[int, int] | None = None
 
     def reset(self) -> None:
         """Takes note of a new connection."""
@@ -176,23 +179,40 @@ class Transactions:
                 start, size_bytes = end, 0
         return replies, selects
 
-    def check(self) -> Job[None]:
+    def verify(self) -> Job[None]:
         """Verify that no other client has touched the record. An evicted one is stored again."""
-        counts = yield from self._read_counts()
         _, result, _ = yield Exchange(MULTI + self._end, 3)
         if result in NULLS:
             yield from self._require_eviction()
             yield from self._store_again()
         elif _has_failed(result):
             raise trouble(result)
+
+    def check(self, can_evict: bool) -> Job[bool]:
+        """Verify the record, and return whether keys were evicted since the last check that saw it."""
+        before, counts = self._counts, (yield from self._read_counts()) if can_evict else None
+        yield from self.verify()
+        if counts != before and self._record is not None:
+            (found,) = yield Exchange(request(b"EXISTS", self.key), 1)
+            if found == b":0\r\n":  # WATCH does not report an eviction that came before it
+                yield from self._require_eviction()
+                yield from self._store_again()
+                return True
         self._counts = counts
+        return before is not None and counts is not None and counts[0] not in (0, before[0])
 
     def _require_eviction(self) -> Job[None]:
-        """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed."""
-        stored = (yield from self.read_record()) if self.evicts_record else b""
-        if stored is None:
-            (evictions, flushes), self._counts = self._counts, (yield from self._read_counts())
-            if evictions != self._counts[0] and flushes == self._counts[1]:
+        """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed.
+
+        The counts decide, because CONFIG SET can turn eviction on and off again between two checks.
+        """
+        stored = b"" if self._counts is None else (yield from self.read_record())
+        if self._counts is not None and stored is None:
+            evictions, flushes = yield from self._read_counts()
+            (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
+            is_spared = b"maxmemory_policy:volatile" in memory and not self.evicts_record
+            if evictions not in (0, self._counts[0]) and flushes == self._counts[1] and not is_spared:
+                self.evicts = True
                 return
         raise DatastoreTrouble("another client has changed or deleted the stored position")
 
@@ -201,15 +221,20 @@ class Transactions:
             _, reply, _ = yield Exchange(request(b"UNWATCH") + self._storing(self._record) + self._watch, 3)
             self._has_record = not _has_failed(reply)
 
-    def note_counts(self) -> Job[None]:
-        """To be called before the record is read."""
-        self._counts = yield from self._read_counts()
+    def first_record(self, can_evict: bool) -> Job[bytes | None]:
+        """Read the record on a new connection."""
+        self._counts = (yield from self._read_counts()) if can_evict else None
+        self._record = yield from self.read_record()
+        return self._record
 
-    def _read_counts(self) -> Job[tuple[bytes, bytes]]:
-        if not self.evicts_record:
-            return b"", b""
+    def note_flushes(self, writes: Iterable[Write]) -> None:
+        """Count the flushes among writes that this connection has executed, so that only those of others stand out."""
+        if self._counts is not None:
+            self._counts = self._counts[0], self._counts[1] + sum(bool(FLUSHING.match(one[3])) for one in writes)
+
+    def _read_counts(self) -> Job[tuple[int, int]]:
         statistics, calls = yield Exchange(request(b"INFO", b"stats") + request(b"INFO", b"commandstats"), 2)
-        return statistics.partition(b"\nevicted_keys:")[2].partition(b"\r")[0], b",".join(FLUSHES.findall(calls))
+        return sum(map(int, EVICTIONS.findall(statistics))), sum(map(int, FLUSHES.findall(calls)))
 
     def attempt(
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool

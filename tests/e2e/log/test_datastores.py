@@ -9,12 +9,17 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.config.values import Address
 from dynomite_mp.datastore import managed
+from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.enums import DataStore
+from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.commands.evictions import add_flags
 from tests.e2e.log.stage import PATIENT, fault, is_error, leader_first, log_stage, stored, total, wait_role
 from tests.kit.cluster import contents, figures, is_normal, many
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.load.disk_store import Engines
-from tests.kit.nodes import wait_for
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.replica_values import whole
 
 EVICTING = {"datastore_maxmemory_bytes": 1 << 30, "datastore_eviction_policy": "allkeys-lru"}
@@ -292,3 +297,26 @@ def test_replicas_whose_disks_fill_up_stop_without_needing_a_full_sync():
             assert int(client.call("GET", keys[0]) or 0) in (acknowledged, acknowledged + 1)
         cluster.wait_equal()
         assert total(cluster, "log_full_syncs") == total(cluster, "log_unclean_elections") == 0
+
+
+def test_a_short_time_of_eviction_costs_no_replica_its_position():
+    with log_stage(admin_commands="true", **PATIENT) as stage:
+        cluster = stage.cluster
+        _, follower, _ = leader_first(cluster)
+        write(follower, [("FLUSHDB",), ("INCR", "evicted"), ("WAIT", 2, 0)])
+        for node in cluster.nodes:
+            with node.store() as store:
+                assert store.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", 1) == b"OK"
+                wait_for(lambda: store.call("DBSIZE") == 0, 30)
+                assert store.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", 0) == b"OK"
+        write(follower, [("SET", "later", 1)])
+        wait_for(lambda: all(stored(node, "GET", "later") == b"1" for node in cluster.nodes), 30)
+        assert not [node for node in cluster.nodes if "deleted the stored position" in node.log()]
+        wait_for(lambda: all("may have evicted are reloaded" in node.log() for node in cluster.nodes), 30)
+
+
+async def test_eviction_events_are_added_to_the_flags_that_a_client_has_just_set():
+    with BareStore() as bare, Resp(bare.host, bare.port) as client:
+        client.call("CONFIG", "SET", "notify-keyspace-events", "Kx")
+        await add_flags(DatastoreAddress(Address(bare.host, bare.port), False), DIALECTS[DataStore.REDIS], b"g")
+        assert set(client.call("CONFIG", "GET", "notify-keyspace-events")[1]) == set(b"KxEe")

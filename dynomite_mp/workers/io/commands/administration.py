@@ -99,6 +99,7 @@ class Administration:
 
     async def _configure(self, session: Session, words: list[bytes]) -> bytes:
         """Run CONFIG SET on the local datastore, and broadcast it if the datastore accepts it."""
+        await self._context.until_logged()  # a setting must not apply to the client's earlier writes
         if sets_flags(words):
             return await self._events.set_flags(session, words)
         reply = await self._context.ask_datastore(session, *words)

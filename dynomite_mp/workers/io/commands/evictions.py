@@ -8,12 +8,13 @@ Invariant: no eviction is logged while a replica may keep all keys, because that
 """
 
 import asyncio
+import contextlib
 import itertools
 import logging
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
-from dynomite_mp.datastore.dialect import DIALECTS
+from dynomite_mp.datastore.dialect import DIALECTS, Dialect
 from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
@@ -28,7 +29,28 @@ from dynomite_mp.workers.links.store_stream import replies_to
 log = logging.getLogger("dynomite_mp.io")
 
 KEYS_AT_ONCE: Final = 1000
+GET_FLAGS: Final = request(b"CONFIG", b"GET", FLAGS)
 MISSED: Final = "the followers keep the keys that this node's datastore evicts: %s; %s"
+
+
+async def add_flags(store: DatastoreAddress, dialect: Dialect, flags: bytes) -> None:
+    """Add Ee to the datastore's flags, which were `flags` a moment ago.
+
+    CONFIG SET has no condition. So a transaction shows what it has replaced, and a client's newer flags are put back.
+    """
+    expected = flags
+    while True:
+        setting = request(b"CONFIG", b"SET", FLAGS, flags + b"Ee")
+        asked, said = (request(b"MULTI"), GET_FLAGS, setting, GET_FLAGS, request(b"EXEC")), list[Any]()
+        async with contextlib.aclosing(replies_to(b"".join(asked), store, dialect)) as replies:
+            while len(said) < len(asked):
+                said += await anext(replies)
+        before, result, after = said[-1]
+        if isinstance(result, Exception):
+            raise DatastoreUnreachable(str(result))
+        if before[1] == expected:
+            return
+        flags, expected = before[1], after[1]
 
 
 class Evictions:
@@ -46,17 +68,19 @@ class Evictions:
             return
         if self._listener is None or self._listener.done():
             self._listener = self._context.spawn(self._listen(self._store))
-        self._context.spawn(self._enable_events())
+        self._context.spawn(self._enable_events(self._store))
 
-    async def _enable_events(self) -> None:
+    async def _enable_events(self, store: DatastoreAddress) -> None:
         """A client or a restart can change the flags at any time."""
-        reply = await self._context.send(None, request(b"CONFIG", b"GET", FLAGS))
-        if not is_error(reply):
+        reply = await self._context.send(None, GET_FLAGS)
+        try:
+            if is_error(reply):
+                raise DatastoreUnreachable(reply[1:-2].decode(errors="replace"))
             flags = b"".join(map(text_of, elements_of(reply)[1:]))
             if b"E" not in flags or not (b"e" in flags or b"A" in flags):
-                reply = await self._context.send(None, request(b"CONFIG", b"SET", FLAGS, flags + b"Ee"))
-        if is_error(reply):
-            self._warn(reply[1:-2].decode(errors="replace"), "give it the notify-keyspace-events flags Ee")
+                await add_flags(store, DIALECTS[self._context.config.data_store], flags)
+        except (OSError, DatastoreUnreachable) as problem:
+            self._warn(str(problem), "give it the notify-keyspace-events flags Ee")
 
     async def _listen(self, store: DatastoreAddress) -> None:
         asked = request(b"PSUBSCRIBE", b"__keyevent@*__:evicted")
