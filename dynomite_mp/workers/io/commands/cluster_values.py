@@ -49,7 +49,7 @@ class ClusterValues:
         self._apply = apply
         self._path = path
         self._entries: dict[bytes, Entry] = _read(path) if path else {}
-        self._is_unsaved = False
+        self._is_unsaved = self._has_failed = False
         self._ticks = 0
         context.broadcasts.handlers |= {subject: self._take, f"{subject}?": self._wanted}
 
@@ -116,27 +116,33 @@ class ClusterValues:
             for name, (told, value) in entries.items()
             if (told, value) > self._entries.get(name, (-1, b""))
         }
+        stored = {name: value for name, (told, value) in self._entries.items() if told}
         self._entries |= newer
         if not self._context.command_path.is_first_worker:
             return
-        if any(told for told, _ in newer.values()):
+        self._is_unsaved |= any(told for told, _ in newer.values())
+        if any(told and value != stored.get(name) for name, (told, value) in newer.items()):
             self._save()
         for name in sorted(newer, key=lambda name: bool(newer[name][1])):  # a new value may reuse what was deleted
             self._apply(name, newer[name][1])
 
     def _save(self) -> None:
-        """Store the values that clients have set. After a failure, each tick tries again."""
+        """Store the values that clients have set. After a failure, each tick tries again.
+
+        A new timestamp of an unchanged value also waits for the tick. Clients may load a library before every call,
+        and each fsync stops this io worker.
+        """
         if self._path is None:
             return
         rows = [[name.hex(), told, value.decode("latin-1")] for name, (told, value) in self._entries.items() if told]
         try:
             checked_files.write(self._path, {"values": rows})
         except OSError as failure:
-            if not self._is_unsaved:
+            if not self._has_failed:
                 log.error("%s cannot be written: %s; check the disk of data_dir", self._path, failure.strerror)
-            self._is_unsaved = True
+            self._has_failed = True
         else:
-            self._is_unsaved = False
+            self._is_unsaved = self._has_failed = False
 
 
 def _racks(nodes: Iterable[Node]) -> Counter[str]:
