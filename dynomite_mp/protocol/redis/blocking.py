@@ -40,13 +40,18 @@ class Blocking:
     """0 means no timeout."""
     before: Words
     after: Words = ()
-    ids: dict[bytes, bytes] = field(default_factory=dict)
+    ids: dict[bytes, list[bytes]] = field(default_factory=dict)
+    """For each stream, one id for each time that the request names it."""
     claims_after_ms: bytes = b""
     """The value of the CLAIM option of XREADGROUP."""
 
     def attempt(self, *keys: bytes) -> tuple[bytes, ...]:
-        """Return the non-blocking command for these keys. Only streams may have several keys."""
-        return (*self.before, *keys, *self.after, *(self.ids[key] for key in keys if self.ids))
+        """Return the non-blocking command for one key. For streams, `keys` may also be all keys."""
+        if not self.ids:
+            return (*self.before, *keys, *self.after)
+        ids = {key: iter(self.ids[key]) for key in keys}
+        streams = keys * len(self.ids[keys[0]]) if len(keys) == 1 else keys
+        return (*self.before, *streams, *[next(ids[key]) for key in streams])
 
     def of_all_keys(self) -> tuple[bytes, ...]:
         """Return the blocking pop itself, which is one attempt for all keys when it is in a transaction."""
@@ -57,7 +62,7 @@ class Blocking:
         """Return a grouping key: if one request of a group finds nothing at `key`, none of them does."""
         if self.is_of_group:
             return *self.before[:3], self.claims_after_ms
-        return self.kind, self.ids.get(key, b"")
+        return self.kind, *self.ids.get(key, ())
 
     @property
     def is_move(self) -> bool:
@@ -118,7 +123,8 @@ def _leaves(reply: bytes) -> list[bytes]:
 def _seconds(word: bytes) -> float:
     if len(word) > 100 or not NUMBER.fullmatch(word):
         raise ProtocolError("ERR timeout is not a float or out of range")
-    return _checked((int(word, 16) if b"x" in word.lower() else float(word)) * 1000)
+    timeout_ms = (int(word, 16) if b"x" in word.lower() else float(word)) * 1000
+    return _checked(0 if -1 <= timeout_ms < 0 else timeout_ms)  # Redis rounds up before it checks the sign
 
 
 def _checked(timeout_ms: float) -> float:
@@ -180,9 +186,11 @@ def _read(words: Words) -> Blocking | None:
         raise ProtocolError("ERR timeout is not an integer or out of range")
     group = options.pop(b"group", ())
     before = words[0].upper(), *group, *(word for option in options.values() for word in option), b"STREAMS"
-    keys, ids = rest[: len(rest) // 2], rest[len(rest) // 2 :]
+    keys, ids = rest[: len(rest) // 2], dict[bytes, list[bytes]]()
+    for key, place in zip(keys, rest[len(keys) :], strict=True):
+        ids.setdefault(key, []).append(place)
     claim = options.get(b"claim", (b"",))[-1]
-    return Blocking(b"stream", keys, _checked(timeout_ms), before, (), dict(zip(keys, ids, strict=True)), claim)
+    return Blocking(b"stream", keys, _checked(timeout_ms), before, (), ids, claim)
 
 
 POPS: Final[dict[str, Callable[[Words], Blocking]]] = {

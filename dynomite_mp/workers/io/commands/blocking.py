@@ -24,7 +24,7 @@ from typing import Final
 from dynomite_mp.errors import Fate, ProtocolError
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis import transactions
-from dynomite_mp.protocol.redis.blocking import FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
+from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2, FORMS, NOTHING, OF_LOST_GROUP, Blocking, told_of_loss
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.group_claims import has_claim
@@ -248,23 +248,25 @@ class BlockedClients:
             await self._undelivered.put_back(session, session.database, words)
         return b"" if words else reply
 
-    async def _pop_any(self, session: Session, form: Blocking) -> bytes:
-        """Pop from the first key that has an element, in one step. Return b"" if the keys must be tried one by one."""
+    async def _attempt_all(self, session: Session, form: Blocking) -> bytes:
+        """Try all keys in one step, and return the client's reply. Return b"" if the keys must be tried one by one."""
         context, command_path = self._context, self._context.command_path
-        if len(form.keys) < 2 or form.ids or not (command_path.is_logged or context.is_alone):
+        if len(form.keys) < 2 or not (command_path.is_logged or context.is_alone):
             return b""
         names = [named(session.database, key) for key in form.keys]
         if len(set(map(command_path.group_of, names))) > 1:
             return b""
+        if form.ids:
+            return await self._attempt(session, form, *form.keys)
         if command_path.has_older_nodes:
             return error_line("older_nodes")
         wrapped = context.wrap(names, transactions.PLAIN, [request(*form.of_all_keys())])
         reply = await self._undelivered.attempt(session, form, wrapped, None)
         reply = reply if is_error(reply) else elements_of(reply)[0]
-        return b"" if reply.startswith((b"-EXECABORT", b"-WRONGTYPE")) else reply  # a full datastore refuses MULTI
+        return b"" if reply.startswith(b"-EXECABORT") else reply  # a full datastore refuses MULTI
 
     async def _pop(self, session: Session, form: Blocking) -> bytes:
-        if reply := await self._pop_any(session, form):
+        if reply := await self._attempt_all(session, form):
             return reply
         for key in form.keys:
             found = await self._attempt(session, form, key)
@@ -276,21 +278,23 @@ class BlockedClients:
         """Read all streams once without blocking, and replace each `$` with the current last id of its stream."""
         ends = {
             key: self._context.ask(session, b"XREVRANGE", key, b"+", b"-", b"COUNT", 1)
-            for key, place in form.ids.items()
-            if place == b"$" and not form.is_of_group
+            for key, places in form.ids.items()
+            if b"$" in places and not form.is_of_group
         }
         reply = await self._attempt(session, form, *form.keys)
         for key, end in ends.items():
             if is_error(last := await end):
                 return last if reply in NOTHING or reply == error_line("keys_span_nodes") else reply
-            form.ids[key] = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
+            newest = b"0" if last in NOTHING else text_of(elements_of(elements_of(last)[0])[0])
+            form.ids[key] = [newest if place == b"$" else place for place in form.ids[key]]
         if reply != error_line("keys_span_nodes"):
             return reply
         replies = await asyncio.gather(*(self._attempt(session, form, key) for key in form.ids))
         found = [one for one in replies if one not in NOTHING and not is_error(one)]
         if not found:  # report an error only if that loses no entries
             return next(filter(is_error, replies), replies[0])
-        return b"%b%d\r\n%b" % (found[0][:1], len(found), b"".join(one.partition(b"\n")[2] for one in found))
+        heads, _, streams = zip(*(one.partition(b"\n") for one in found), strict=True)
+        return b"%b%d\r\n%b" % (found[0][:1], sum(int(head[1:]) for head in heads), b"".join(streams))
 
     async def _wait(self, session: Session, form: Blocking) -> bytes:
         loop = self._context.loop
@@ -388,10 +392,22 @@ class BlockedClients:
             elif not (kind in (None, form.kind) or form.is_of_group) or not await self._try(waiter, line.key, kind):
                 in_vain.add(form.rivals(line.key))
 
+    async def _would_rerun(self, waiter: Waiter, key: bytes) -> bool:
+        """Return whether the datastore would now run the whole command again, and so report another key's error."""
+        context, session, form = self._context, waiter.session, waiter.form
+        if BEFORE_REDIS_7_2.search(await context.ask_datastore(session, b"INFO", b"server")):
+            return False
+        if form.ids and not form.is_of_group:  # a poll also finds streams without new entries
+            found = await self._attempt(session, form, key)
+            return found not in NOTHING and not is_error(found)
+        return await context.ask(session, b"TYPE", key) == b"+%b\r\n" % form.kind
+
     async def _try(self, waiter: Waiter, key: bytes, kind: bytes | None) -> bool:
         """Make one attempt for a waiter, and return whether it produced the waiter's reply."""
         waiter.is_trying = True
-        of_any = await self._pop_any(waiter.session, waiter.form)
+        of_any = await self._attempt_all(waiter.session, waiter.form)
+        if of_any.startswith(OF_LOST_GROUP):
+            of_any = of_any if await self._would_rerun(waiter, key) else b""
         found = of_any or await self._attempt(waiter.session, waiter.form, key)
         if waiter.form.is_of_group and found.startswith(OF_LOST_GROUP):
             server = await self._context.ask_datastore(waiter.session, b"INFO", b"server")
@@ -402,7 +418,7 @@ class BlockedClients:
         # A client keeps waiting on a key of the wrong type. For a move, the error may be about the target, if a poll
         # has shown that the source is a list.
         is_of_other_kind = found.startswith(b"-WRONGTYPE") and not (
-            waiter.form.is_of_group or (waiter.form.is_move and kind)
+            of_any or waiter.form.is_of_group or (waiter.form.is_move and kind)
         )
         if found in NOTHING or is_of_other_kind or fate(found) & (Fate.UNDONE | Fate.AWAY):
             if waiter.instead is not None:
