@@ -55,6 +55,7 @@ class Jobs:
     def of_known(self, row: Command, database: int, words: Sequence[bytes], frame: bytes) -> Order | None:
         """Return the order for a command in the table, or None if the keys that it reads cannot be determined."""
         is_write, grown = row.access == "write", grown_key(row.name, database, words)
+        is_write |= row.name == "pfcount" and len(words) == 2  # it caches its result in the value
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
             name = database, words[1]
             return Order(Job((frame,), 0, (name,), is_write, row.name in OF_CONSUMERS, grown, has_fast_path(row.name)))

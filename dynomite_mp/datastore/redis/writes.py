@@ -20,7 +20,18 @@ from dynomite_mp.datastore.redis.per_write import add_blind, in_order, joining, 
 from dynomite_mp.datastore.redis.split_reads import split_by_key
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_state import COMPLETED, StreamState
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KEYS, MODIFY, OVERWRITE, RELOAD, RESERVED, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    DEADLINE,
+    EXPECT,
+    KEYS,
+    MODIFY,
+    OVERWRITE,
+    RELOAD,
+    RESERVED,
+    Write,
+)
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.protocol import max_value_bytes
 from dynomite_mp.protocol.redis import blocking, fragment, group_claims
@@ -174,6 +185,9 @@ class Effects:
             calls.messages.append(words)
         elif row.name == "select":
             calls.database = int(words[1])
+        elif row.name == "pfcount" and len(words) == 2 and self._owns(key := named(calls.database, words[1])):
+            # Followers must cache the count too. As a check, it aborts no WATCH and conflicts with no write.
+            calls.writes.append((EXPECT, calls.database, (key,), request_of(words), b"", 0))
         elif row.access == "write":
             asked = request_of(words)
             if len(asked) > max_value_bytes() and max(map(len, words)) > max_value_bytes():  # a script has made it

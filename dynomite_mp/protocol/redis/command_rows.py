@@ -56,7 +56,7 @@ getbit           3     1:1:1     read  normal     -     -     -         -       
 setbit           4     1:1:1     write normal     -     -     ordered   as_is            -       before_send -
 @hyperloglog
 pfadd            -2    1:1:1     write normal     -     -     commute   as_is            -       before_send -
-pfcount          -2    1:-1:1    read  normal     -     -     -         -                -       always      -
+pfcount          -2    1:-1:1    read  normal     -     -     -         -                handler always      -
 pfmerge          -2    1:-1:1    write normal     -     -     lead      effect:keys      -       before_send -
 @generic
 copy             -3    1:2:1     write normal     -     -     lead      effect:keys      handler before_send -

@@ -24,7 +24,10 @@ from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, is_err
 from dynomite_mp.protocol.redis.transaction_commands import note_calls, reply_of
 from dynomite_mp.protocol.redis.transactions import Done
 
-READS: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "read") | {b"ping", b"echo", b"time"}
+READS: Final = frozenset(
+    {row.name.encode() for row in COMMANDS if row.access == "read"} - {b"pfcount"} | {b"ping", b"echo", b"time"}
+)
+"""The commands that change nothing. PFCOUNT caches its result in the value."""
 QUOTED: Final = re.compile(rb"""(?<=['"])\w+(?=['"])""")
 TAIL_CALL: Final = re.compile(rb"return\s+(redis|server)\.call")
 WAY_AROUND: Final = re.compile(rb"\b(_G|getfenv|loadstring|load)\b")

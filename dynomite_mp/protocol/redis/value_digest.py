@@ -54,7 +54,7 @@ def _digest(kind: bytes, parts: Iterable[bytes]) -> int:
 
 
 def _without_count(value: bytes) -> bytes:
-    """Remove a HyperLogLog's cached count, which is updated only at the replica that served PFCOUNT."""
+    """Remove a HyperLogLog's cached count, which can differ between datacenters, and with fan-out."""
     if not value.startswith(_HLL_HEAD) or len(value) <= _HLL_COUNT.stop:
         return value
     return value[: _HLL_COUNT.start] + value[_HLL_COUNT.stop :]

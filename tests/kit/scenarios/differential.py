@@ -29,7 +29,7 @@ from tests.kit.load.dual_run import RawDriver
 from tests.kit.load.replies import Frame, Rule, same
 from tests.kit.load.wide_rows import LIBRARY, WIDE_ROWS, WRITING_SCRIPTS
 from tests.kit.nodes import STORE_PORT, Node, Resp
-from tests.kit.scenarios.all_commands import DOCUMENTED, NOT_QUEUED, is_comparable, plain
+from tests.kit.scenarios.all_commands import DOCUMENTED, NOT_QUEUED, plain
 
 PATIENT = {"peer_silence_ms": 5000, "timeout": 30_000}
 QUICK_TIMERS = ("--hz", "100")  # a blocking command times out at the server's next timer
@@ -53,15 +53,14 @@ class Pipelines:
     def __init__(self, seed: int, known: set[bytes]) -> None:
         rows = [row for row in (*WIDE_ROWS, *NEWER_ROWS) if row.group != "tools" and row.name.lower().encode() in known]
         rows += [Row("any", "KEYS", "*", Rule.UNORDERED, 1, True), Row("any", "PUBLISH", "field value", fixed=True)]
-        self._mix = mix = CommandMix(seed, b"k:", ALL_GROUPS, more=rows)  # is_comparable looks for ":hll:"
+        self._mix = mix = CommandMix(seed, b"k:", ALL_GROUPS, more=rows)
         self.rng = rng = mix.rng
         mix.words |= {
             "wait": lambda: rng.choice((b"0.001", b"0.001", b"-1", b"x")),
             "writing": lambda: rng.choice(WRITING_SCRIPTS),
             "sha": lambda: name_of(rng.choice(WRITING_SCRIPTS)),
         }
-        # The log's transaction holds a reference to each value that it has set, and a disk store counts none.
-        self._steps = (one for one in mix if is_comparable(one) and b"REFCOUNT" not in one.args)
+        self._steps = filter(_is_comparable, mix)
         self._queued = (one for one in self._steps if one.args[0].lower() not in (*NOT_QUEUED, b"publish"))
 
     def next(self, size: int, *, has_watches: bool = True) -> list[list[Step]]:
@@ -104,6 +103,12 @@ class Pipelines:
         return replace(step, args=(b"EVAL", text, b"1", b"k", *step.args[1:]))
 
 
+def _is_comparable(step: Step) -> bool:
+    """Encodings depend on a datastore's own history. The log's transaction holds a reference to each value that it has
+    set, and a disk store counts none."""
+    return not (step.pause_ms or step.args[0].lower() == b"select" or {b"ENCODING", b"REFCOUNT"} & set(step.args))
+
+
 def _tells_of_change(step: Step) -> bool:
     """Return False for the writes that abort a transaction even if they change nothing, as the manual says."""
     name = step.args[0].lower()
@@ -129,7 +134,7 @@ def differences(group: list[Step], ours: list[Frame], theirs: list[Frame]) -> It
             our = Frame("-", SCRIPT_NAME.sub(b" script: on @", said.value))
         if step.args[0].lower() == b"zscan" and our.kind == their.kind == "*":
             our, their = _with_shortest_scores(our), _with_shortest_scores(their)  # a copied value is encoded anew
-        if not same(our, their, Rule.CONTENT if step.rule is Rule.EXACT else step.rule):
+        if not same(our, their, step.rule):
             if step.rule is Rule.UNORDERED and isinstance(our.value, list) and isinstance(their.value, list):
                 extra = [one for one in our.value if one not in their.value]
                 our, their = Frame("*", extra), Frame("*", [one for one in their.value if one not in our.value])

@@ -49,6 +49,8 @@ class Instead(NamedTuple):
     """The request may use keys that it does not name, so it keeps its order with the client's requests on any key."""
     then: Callable[[bytes], Coroutine[Any, Any, bytes]] | None = None
     """Turns the request's reply into the client's, as a task with `may_overlap`. An immediate refusal bypasses it."""
+    holds_key: bool = False
+    """The client's later requests on the same key wait for `then`, which may read or write it."""
 
 
 class Later(NamedTuple):

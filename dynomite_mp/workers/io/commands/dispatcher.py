@@ -32,6 +32,7 @@ from dynomite_mp.workers.io.commands.element_scans import ElementScans
 from dynomite_mp.workers.io.commands.evictions import Evictions
 from dynomite_mp.workers.io.commands.execution import Execution
 from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.hyperloglogs import HyperLogLogs
 from dynomite_mp.workers.io.commands.info import Info
 from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
@@ -117,7 +118,7 @@ class Dispatcher:
             **scripts.handlers,
             **self._transactions.handlers,
             **Keyspace(context, sessions, watch).handlers,
-            **ElementScans(context).handlers,
+            **(ElementScans(context).handlers | HyperLogLogs(context).handlers),
             **Clients(context, sessions).handlers,
             **self._administration.handlers,
             "reset": self._reset,

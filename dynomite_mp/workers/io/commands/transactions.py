@@ -212,6 +212,9 @@ class Transactions:
                 keys |= dict.fromkeys(frame_keys(request(*whole)).keys or [anchor(0)])
                 requests.append(asked)
                 has_script = True
+            elif row.name == "pfcount":  # it needs its handler only outside a transaction
+                keys |= dict.fromkeys(words[1:])
+                requests.append(request(*words))
             elif plain := packed([(row, words)], 0):
                 keys |= dict.fromkeys(plain[0])
                 requests += plain[1]

@@ -18,8 +18,8 @@ from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 from dynomite_mp.membership.route cimport LEVEL_ONE, LEVEL_QUORUM
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport (
-    ACCESS_WRITE, CONFLICT_LEADER, CONFLICT_OVERWRITE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO, LOCAL_PING,
-    LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_DISPATCHER,
+    ACCESS_WRITE, CONFLICT_LEADER, CONFLICT_OVERWRITE, CONFLICT_WHOLE, KEYS_NONE, LOCAL_DISPATCHER, LOCAL_HELLO,
+    LOCAL_PING, LOCAL_RESET, ROUTING_ANSWERED, ROUTING_REFUSED, SESSION_DISPATCHER,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, request_scan_reset
 from dynomite_mp.workers.io.path.codes cimport E_OLDER_NODES, E_TOO_LARGE
@@ -170,6 +170,8 @@ cdef class CommandPath:
             return HOLD
         if verdict.then is not None and client.queue.head <= position < client.queue.tail:
             self.divert_reply(client, verdict.then)
+            if verdict.holds_key:
+                hold_key(client)
         if verdict.when_taken is not None:
             verdict.when_taken()
             self.follow(client)
@@ -410,6 +412,13 @@ cdef class CommandPath:
 
     def is_whole(self):
         return self.owners.node_state == NodeState.NORMAL and not (self.owners.is_logged or self.owners.is_catching_up)
+
+
+cdef void hold_key(ClientConn client) noexcept:
+    """Make later reads and writes of its key wait for the client's last request (SourceConn.may_follow)."""
+    client.queue.items[(client.queue.tail - 1) & client.queue.mask].conflict = CONFLICT_WHOLE
+    client.follow(False)
+    client.leader_run, client.stream = client.queue.tail, -1
 
 
 cdef class Asker(SourceConn):

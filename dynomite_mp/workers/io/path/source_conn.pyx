@@ -19,7 +19,7 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
 from dynomite_mp.protocol.buffer cimport buf_append, buf_len
-from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEADER
+from dynomite_mp.protocol.command_lookup cimport CONFLICT_LEADER, CONFLICT_WHOLE
 from dynomite_mp.workers.links.conn cimport Conn
 from dynomite_mp.workers.links.hooks cimport PAUSE_BUDGET
 from dynomite_mp.workers.links.request cimport (
@@ -95,7 +95,7 @@ cdef class SourceConn(Conn):
 
         Commands of class lead on one token go to one leader in order, so they need not wait for each other. Other
         requests wait for their effects. They in turn wait for other requests, including reads, which their effects
-        could overtake.
+        could overtake. Both kinds wait for a request of class whole.
         """
         cdef uint64_t tail = self.leader_tail
         cdef uint64_t at
@@ -110,7 +110,8 @@ cdef class SourceConn(Conn):
             return False
         for at in range(self.queue.head, tail):
             request = self.queue.items[at & self.queue.mask]
-            if request.state != REQUEST_WAITING or (request.conflict == CONFLICT_LEADER) == needs_leader:
+            if request.state != REQUEST_WAITING or (
+                    (request.conflict == CONFLICT_LEADER) == needs_leader and request.conflict != CONFLICT_WHOLE):
                 continue
             if request.token == token or request.fragments != NULL:
                 return False
