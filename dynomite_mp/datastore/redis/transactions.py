@@ -212,7 +212,7 @@ class Transactions:
             (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
             is_spared = b"maxmemory_policy:volatile" in memory and not self.evicts_record
             if evictions not in (0, self._counts[0]) and flushes == self._counts[1] and not is_spared:
-                self.evicts = True
+                self.evicts |= b"\nmaxmemory:0\r" not in memory  # otherwise the next check leads to a reload
                 return
         raise DatastoreTrouble("another client has changed or deleted the stored position")
 
