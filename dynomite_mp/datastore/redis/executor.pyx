@@ -43,10 +43,12 @@ from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 cdef enum:
     NAMED_SCRIPTS_MOST = 100        # in one transaction; Redis 7.4 keeps the last 500 that it has got by EVAL
 
+cdef object SET_MOVE = re.compile(rb"\*4\r\n\$5\r\nsmove", re.IGNORECASE).match
 cdef object REMOVES_RECORD = re.compile(rb"flushall|flushdb|swapdb|dyno:forget", re.IGNORECASE)
 
 
@@ -134,6 +136,9 @@ cdef class RedisExecutor:
             for plan in plans:
                 if plan.watch and plan.how != transactions.WATCH:
                     yield from self.watches.check_sizes(plan.watch, self.field_deadlines)
+                for command in plan.commands or ():
+                    if SET_MOVE(command):
+                        yield from self.watches.before_move(plan.database, words_in(command), self.connection)
         entry.started_ms = self.effects.now_ms = started_ms = clock_ms()
         for plan in plans:
             entry.probe(plan.probed)

@@ -22,7 +22,7 @@ from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
 from dynomite_mp.errors import Fate
-from dynomite_mp.protocol.log.entries import RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.redis.framer import frame_requests
 from dynomite_mp.protocol.redis.refusals import fate
@@ -230,7 +230,7 @@ class Transactions:
     def note_flushes(self, writes: Iterable[Write]) -> None:
         """Count the flushes among writes that this connection has executed, so that only those of others stand out."""
         if self._counts is not None:
-            self._counts = self._counts[0], self._counts[1] + sum(bool(FLUSHING.match(one[3])) for one in writes)
+            self._counts = self._counts[0], self._counts[1] + sum(bool(FLUSHING.match(one[COMMAND])) for one in writes)
 
     def _read_counts(self) -> Job[tuple[int, int]]:
         statistics, calls = yield Exchange(request(b"INFO", b"stats") + request(b"INFO", b"commandstats"), 2)

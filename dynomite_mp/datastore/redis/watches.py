@@ -28,8 +28,9 @@ from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
-if TYPE_CHECKING:  # it imports the joined module, which imports this one
+if TYPE_CHECKING:  # they import the joined module, which imports this one
     from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
+    from dynomite_mp.datastore.redis.transactions import Transactions
 
 FLUSH: Final = request(b"FLUSHDB", b"ASYNC")
 """The request with which a node empties a database."""
@@ -62,6 +63,8 @@ class Watch:
     existing: set[bytes] = field(default_factory=set)
     """Those that existed at their WATCH."""
     sizes: dict[bytes, bytes] = field(default_factory=dict)
+    members: set[tuple[bytes, bytes]] = field(default_factory=set)
+    """Watched sets, each with a member that it is known to have."""
     times: int = 0
     deadline: float = float("inf")
     has_changed: bool = False
@@ -110,6 +113,13 @@ class Watches:
             sizes = yield from fields.sizes(list(watch.sizes))
             watch.has_changed |= sizes != watch.sizes
 
+    def before_move(self, database: int, words: Sequence[bytes], connection: "Transactions") -> Job[None]:
+        """Call this before the transaction of an SMOVE, whose reply does not tell whether its target has changed."""
+        if len(words) == 4 and (key := named(database, words[2])) in self.by_key:
+            (found,) = yield from connection.one_by_one([(database, request(b"SISMEMBER", *words[2:]))])
+            for watch in self.by_key.get(key, ()) if found == b":1\r\n" else ():
+                watch.members.add((key, words[3]))
+
     def end(self, name: bytes, now_ms: int) -> bool:
         """Returns whether the watch was kept here from its start, and none of its keys has changed."""
         number, _, times = name.partition(b":")
@@ -139,6 +149,8 @@ class Watches:
                 keys = self.by_key
             for key in keys:
                 for watch in self.by_key.get(key, ()):
+                    if name == b"sadd" and watch.members and (key, *words_in(write[COMMAND])[2:]) in watch.members:
+                        continue
                     is_same = is_unchanged and is_unchanged(words, write[EXPECTED], key in watch.existing)
                     watch.has_changed |= not is_same
 

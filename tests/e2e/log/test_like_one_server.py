@@ -68,6 +68,13 @@ def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
     assert reply == (None if is_change else [1])
 
 
+@pytest.mark.parametrize(("member", "reply"), [("a", [1]), ("b", None)])
+def test_a_move_changes_only_a_set_that_lacks_the_member(cluster, member, reply):
+    with cluster.nodes[1].connect(30) as client:
+        many(client, [("SADD", "from", "a", "b"), ("SADD", "to", "a"), ("WATCH", "to")])
+        assert many(client, [("SMOVE", "from", "to", member), ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1] == reply
+
+
 def test_the_expiry_of_a_hash_field_aborts_a_transaction():
     binary = next(one for one in servers() if differential.knows(one, b"hpexpire"))
     transaction = [("MULTI",), ("ECHO", "done"), ("EXEC",)]
