@@ -35,12 +35,12 @@ class Applier:
         self._transactions = transactions
         self._rights = rights
 
-    def write(self, steps: Sequence[Step], record: bytes, may_flush: bool) -> Job[Strings]:
+    def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
         """Run the steps and store the record, even if the datastore is full."""
         try:
             return (yield from self._transactions.together(steps, record, 2))
         except Full:
-            return as_strings((yield from self._transactions.forced(steps, record, may_flush)))
+            return as_strings((yield from self._transactions.forced(steps, record)))
 
     def apply(
         self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
@@ -64,7 +64,7 @@ class Applier:
                 yield from self._transactions.pause()
                 yield from self._transactions.announce(len(writes))
             try:
-                replies = yield from self.write(steps_of(writes), record, writes.has_keyless)
+                replies = yield from self.write(steps_of(writes), record)
                 break
             except Rejected as rejection:
                 _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)

@@ -267,8 +267,10 @@ cdef class RedisExecutor:
                 steps += [(plan.database, request_of([b"MULTI"])), *whole, (plan.database, request_of([b"EXEC"]))]
             else:
                 steps += whole
-        said = yield from self.connection.one_by_one(steps, protocol)
-        if record:
+        if not record:
+            said = yield from self.connection.one_by_one(steps, protocol)
+        else:
+            said = yield from self.connection.write_one_by_one(steps, protocol)
             yield from self.connection.forced((), record, may_flush(plans, said))
         replies = said[:at]
         for plan in plans:

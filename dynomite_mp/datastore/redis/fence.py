@@ -2,15 +2,27 @@
 
 WATCH does that for transactions. A full datastore refuses those, so it gets scripts and plain commands instead.
 
-Invariant: a connection is named before it writes without WATCH, and a replica closes all older connections of that
-name at the datastore before it reads its record. That needs a user who may run CLIENT.
+Invariant: no delayed write changes keys behind a stored position.
+- A script runs only if the datastore has the record that its connection has last seen.
+- Plain commands cannot have a condition. So a script on each side of them deletes any other record, and the replica
+  gets a full sync. To avoid that sync, a replica closes its older connections if its user may run CLIENT.
 """
 
 import re
+from typing import Final
 
-from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job
+from dynomite_mp.datastore.interface import Exchange, Job
 from dynomite_mp.protocol.redis.replies import is_error
 from dynomite_mp.protocol.redis.requests import request
+
+# A stored position contains its record, and may have a journal too; see script_journal.py.
+REQUIRE_RECORD: Final = b"""
+local may_be_missing, record, stored = table.remove(ARGV), table.remove(ARGV), redis.call('GET', KEYS[2])
+if stored and (record == '' or not string.find(stored, record, 1, true)) then return false end
+if not stored and may_be_missing == '0' then return false end"""
+DELETE_OTHER_RECORD: Final = b"""
+local stored = redis.call('GET', KEYS[1])
+if stored and not string.find(stored, ARGV[1], 1, true) then redis.call('DEL', KEYS[1]) end"""
 
 
 class Fence:
@@ -31,6 +43,4 @@ class Fence:
             return
         (listed,) = yield Exchange(request(b"CLIENT", b"LIST"), 1)
         for number in re.findall(rb"(?m)^(?:txt:)?id=(\d+) .* name=%b " % re.escape(self._name), listed):
-            (reply,) = yield Exchange(request(b"CLIENT", b"KILL", b"ID", number), 1)
-            if is_error(reply) and (yield Exchange(request(b"CLIENT", b"ID"), 1))[0] != b":%b\r\n" % number:
-                raise DatastoreTrouble("its former connection is open", "allow CLIENT KILL for the datastore's user")
+            yield Exchange(request(b"CLIENT", b"KILL", b"ID", number), 1)  # a refusal costs at most that sync

@@ -152,7 +152,7 @@ class RedisStore:
         is_mixed = NAME_MARK in b"".join(remove)  # it has keys of other databases
         steps = about_each(b"UNLINK", remove) if is_mixed else [(0, request(b"UNLINK", *keys)) for keys in groups]
         try:
-            replies = list((yield from self._applier.write(steps, record, False)))
+            replies = list((yield from self._applier.write(steps, record)))
         except Rejected as rejection:
             replies = list(rejection.replies.values())
         if failure := next(filter(is_error, replies), None):

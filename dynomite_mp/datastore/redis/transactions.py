@@ -8,7 +8,7 @@ follower has to apply what the leader accepted, and a leader has to let clients 
 script that has written before, which Redis lets finish whatever it allocates.
 
 Invariant: a record that another client has flushed is not stored again. A refused EXEC ends the WATCH without its
-result, so the record is read behind it. A script has no WATCH, so it only replaces the record.
+result, so the record is read behind it. A script has no WATCH, so it compares the record; see fence.py.
 """
 
 import re
@@ -17,7 +17,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, Step, with_refusals
-from dynomite_mp.datastore.redis.fence import Fence
+from dynomite_mp.datastore.redis.fence import DELETE_OTHER_RECORD, REQUIRE_RECORD, Fence
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
@@ -144,7 +144,7 @@ class Transactions:
             if record is None:
                 yield from self._store_again()
         if _has_failed(replies[-2]):
-            if self._has_record and (yield from self.read_record()) is None:
+            if self._has_record and (self._record or b"") not in ((yield from self.read_record()) or b""):
                 yield from self._require_eviction()
                 yield from self._store_again()
             raise _why_not(_without(replies[1:-2], selects), replies[-2], len(steps))
@@ -263,25 +263,32 @@ class Transactions:
         yield from self._speak(protocol)
         return with_refusals(_without((yield Exchange(payload, count)), selects), missing) if count else []
 
-    def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
-        """The same as one script, which also runs when the datastore is full. `may_flush`: this transaction may have
-        removed the record itself."""
+    def write_one_by_one(self, steps: Sequence[Step], protocol: int) -> Job[list[bytes]]:
+        """The same for writes, which must follow a `forced` record."""
         yield from self._fence.name_connection()
+        guard = 0, request(b"EVAL", DELETE_OTHER_RECORD, 1, self.key, self._record or b"")
+        return (yield from self.one_by_one([guard, *steps, guard], protocol))[1:-1]
+
+    def forced(self, steps: Sequence[Step], record: bytes | None, may_flush: bool = False) -> Job[list[bytes]]:
+        """The same as one script, which also runs when the datastore is full. `may_flush`: the writes before it
+        may have removed the record."""
         steps, missing = yield from self._screened(steps)
         self.is_full, self.full_checks = True, FULL_CHECKS
-        storing = self._storing(record, b"XX") if self._has_record and not may_flush else self._storing(record)
-        commands, _, selects = in_turn(as_steps(self._fitted(steps)), b"", storing)
+        commands, _, selects = in_turn(as_steps(self._fitted(steps)), b"", self._storing(record))
         yield from self._speak(2)
-        _, reply, _ = yield Exchange(request(b"UNWATCH") + force(commands) + self._watch, 3)
+        while True:
+            expected = self._record or b"", int(may_flush or not self._has_record)
+            script = request(b"EVAL", REQUIRE_RECORD + FORCE, 2, UNUSED_KEY, self.key, *_arguments(commands), *expected)
+            _, reply, _ = yield Exchange(request(b"UNWATCH") + script + self._watch, 3)
+            if reply not in NULLS:
+                break
+            yield from self._require_eviction()
         if _has_failed(reply):
             raise trouble(reply)
         results = elements_of(reply)
         if record and _has_failed(results[-1]):
             raise trouble(results[-1])
-        if record and results[-1] in NULLS:
-            yield from self._require_eviction()
-            yield from self.forced((), record)
-        elif record:
+        if record:
             self._record, self._has_record = record, True
         return with_refusals(_without(results, selects)[: len(steps)], missing)
 
@@ -323,11 +330,14 @@ def _has_failed(reply: bytes) -> bool:
 
 def force(commands: bytes) -> bytes:
     """One command that runs these although the datastore is full. Its reply is the array of theirs."""
+    return request(b"EVAL", FORCE, 1, UNUSED_KEY, *_arguments(commands))
+
+
+def _arguments(commands: bytes) -> list[bytes]:
     frames, _, error = frame_requests(commands)
     if error:
         raise ValueError(f"a command of a transaction cannot be parsed: {error}")
-    arguments = [word for frame in frames for word in (b"%d" % len(frame.args), *frame.args)]
-    return request(b"EVAL", FORCE, 1, UNUSED_KEY, *arguments)
+    return [word for frame in frames for word in (b"%d" % len(frame.args), *frame.args)]
 
 
 def _without(replies: list[bytes], places: list[int]) -> list[bytes]:

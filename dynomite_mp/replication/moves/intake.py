@@ -18,7 +18,7 @@ from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import Ranges, common, without
-from dynomite_mp.replication.moves.transfer import RECORD, Interrupted, Transfer
+from dynomite_mp.replication.moves.transfer import Interrupted, Transfer
 
 NAME: Final = "move"  # of the record of the move's own connection
 FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
@@ -29,11 +29,17 @@ SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
 
 
-def delete_keys(store: Datastore, cursor: int, rate: int) -> Job[int]:
+def new_record(host: MoveHost) -> bytes:
+    """Each connection stores its own record, so that a full datastore refuses the delayed writes of an earlier one."""
+    return b"move %d" % host.wall_us()
+
+
+def delete_keys(store: Datastore, record: bytes, cursor: int, rate: int) -> Job[int]:
     """One page of the keys of its ranges. Returns the next cursor, or 0."""
     cursor, keys = yield from store.scan(cursor, DELETED_KEYS[rate > 0])
     if keys:
-        yield from store.save(RECORD, keys)
+        yield from store.save(record)  # else a delayed deletion could run whenever no move has a record
+        yield from store.save(record, keys)
     return cursor
 
 
@@ -86,6 +92,7 @@ class Intake:
         self._shards = cluster_map.next_layout.shards_at(me)
         self.ranges: Ranges = without(cluster_map.next_layout.ranges_of(me), cluster_map.layout.ranges_of(me))
         self._store = host.datastore(NAME, self.ranges)
+        self._record = new_record(host)
         self._sources = self._find_sources(failures)
         self._has_begun = False
         self._leftovers = 0  # the cursor of their deletion
@@ -209,8 +216,9 @@ class Intake:
             for shard in self._shards:
                 self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
             yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
-            yield from self._store.save(RECORD)
-        self._leftovers = (yield from delete_keys(self._store, self._leftovers, self._map.rate)) if self.ranges else 0
+            yield from self._store.save(self._record)
+        if self.ranges:
+            self._leftovers = yield from delete_keys(self._store, self._record, self._leftovers, self._map.rate)
         if self._leftovers:
             self._page_ms = now_ms + deletion_ms(self._map.rate)
         else:
@@ -232,9 +240,9 @@ class Intake:
         may_go_on = now_ms >= self._page_ms and not self._is_full
         if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):
             self._pull(source, ahead)
-        yield from source.transfer.take(self._store, pull, pulled)
+        yield from source.transfer.take(self._store, self._record, pull, pulled)
         if self._is_full:  # a write shows whether that still holds
-            yield from self._store.save(RECORD)
+            yield from self._store.save(self._record)
         taken_ms = self._host.monotonic_us() / 1000
         if pull.cursor is not None:
             self._scanning_ms = taken_ms

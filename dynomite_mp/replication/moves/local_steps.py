@@ -30,7 +30,7 @@ from dynomite_mp.replication.log.shards import is_configured
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms
+from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
 from dynomite_mp.replication.moves.last_copies import LastCopies, emptied_shards
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
@@ -379,7 +379,8 @@ class LocalSteps:
                 return
         store, cursor = self._cleaning
         if ranges:
-            cursor, self._trouble = (yield from delete_keys(store, cursor, cluster_map.rate)), ""
+            cursor = yield from delete_keys(store, new_record(self._host), cursor, cluster_map.rate)
+            self._trouble = ""
             self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
             if cursor:
                 return

@@ -27,7 +27,6 @@ from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_MOST, Pager, in_
 
 PAGE_LIMITS: Final = {True: (256, 256 << 10), False: (PAGE_KEYS_MOST, PAGE_BYTES)}
 """Keys and bytes of a page, by whether the rate is limited. The replica's clients wait while it reads one."""
-RECORD: Final = b"move"
 
 
 class Interrupted(Exception):
@@ -88,7 +87,7 @@ class Transfer:
             return None
         return self.pull(number, wants_page=True)._replace(position=pulled.position, cursor=pulled.cursor)
 
-    def take(self, store: Datastore, pull: Pull, pulled: Pulled) -> Job[None]:
+    def take(self, store: Datastore, record: bytes, pull: Pull, pulled: Pulled) -> Job[None]:
         """Raises Interrupted."""
         if pulled.is_void or (self._cursor and pulled.position and pulled.connection != self._connection):
             raise Interrupted("its source has restarted or synced")
@@ -96,19 +95,19 @@ class Transfer:
             raise Interrupted("the log of its source does not continue where the copy is")
         self._connection = pulled.connection
         if entries := [entry for packed in pulled.entries if (entry := self._own_part(store, entry_of(packed)))]:
-            applied = yield from store.apply(entries, self.dirty, RECORD, self.is_scanning)
+            applied = yield from store.apply(entries, self.dirty, record, self.is_scanning)
             self.dirty |= dict.fromkeys(applied.dirty)
         if pulled.writes:
-            yield from self._put(store, pulled.writes, pull.is_portable)
+            yield from self._put(store, record, pulled.writes, pull.is_portable)
         if pulled.writes is not None and pull.cursor is not None:
             self._cursor = pulled.cursor
             self.pager.note_large(pulled.writes)
         self.position, self.is_behind = pulled.position, pulled.writes is None
 
-    def _put(self, store: Datastore, writes: Sequence[Write], are_portable: bool) -> Job[None]:
+    def _put(self, store: Datastore, record: bytes, writes: Sequence[Write], are_portable: bool) -> Job[None]:
         refused, refusal = dict[bytes, None](), ""
         for part, _ in in_transactions(writes):
-            applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, part, 0)])], (), RECORD, False)
+            applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, part, 0)])], (), record, False)
             refused, refusal = refused | dict.fromkeys(applied.dirty), applied.refusal or refusal
         keys = {key for write in writes for key in write[KEYS]}
         self.dirty = {key: None for key in self.dirty if key not in keys} | refused

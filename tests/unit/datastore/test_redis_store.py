@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.datastore.interface import DatastoreTrouble, StoreOptions
+from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, StoreOptions
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import MODIFY, RESERVED, Entry, unpack
@@ -22,6 +22,7 @@ class Replica:
         self.own, self.other = Link(bare), Link(bare)
         self.store = RedisStore("shard", lambda _: True, StoreOptions(is_only_shard=True))
         self.flushes_before = None  # the first exchange with these bytes
+        self.delays = None  # the same; that exchange is not sent
         self.edit = lambda reply: reply
 
     def run(self, job):
@@ -31,6 +32,9 @@ class Replica:
                 payload = job.send(replies).payload
             except StopIteration as end:
                 return end.value
+            if self.delays and self.delays in payload:
+                self.delays = None
+                return payload
             if self.flushes_before and self.flushes_before in payload:
                 self.flushes_before = None
                 self.other.call("FLUSHALL")
@@ -76,6 +80,25 @@ def test_a_full_datastore_keeps_its_position_through_its_own_flush(replica, is_l
     replica.lead("EVAL", "redis.call('FLUSHALL')", 0) if is_leader else replica.follow((), FLUSH)
     assert b"cmdstat_flush" in replica.other.call("INFO", "commandstats")
     assert replica.other.call("GET", POSITION) == b"next"
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_delayed_write_at_a_full_datastore_changes_no_key_behind_a_later_position(replica, is_leader):
+    replica.other.call("RPUSH", "k", "a", "b")
+    replica.other.call("CONFIG", "SET", "maxmemory", 1)
+
+    def delay_the_repeated_write(reply):
+        replica.delays = b"LPOP" if reply.startswith(b"-OOM") else replica.delays
+        return reply
+
+    replica.edit = delay_the_repeated_write
+    delayed = replica.lead("LPOP", "k") if is_leader else replica.follow((b"k",), request("LPOP", "k"))
+    replica.run(replica.store.open())
+    replica.run(replica.store.save(b"later"))
+    replica.delays = None
+    replica.run(Exchange(payload, 0) for payload in [delayed])
+    found = replica.other.call("GET", POSITION), replica.other.call("LLEN", "k")
+    assert found == ((None, 1) if is_leader else (b"later", 2))
 
 
 def test_an_entry_gets_no_values_from_a_flushed_datastore(replica):
