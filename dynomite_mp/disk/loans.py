@@ -28,11 +28,12 @@ from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
-from dynomite_mp.disk.replayable import OMITTED_KEYS, loadable, replayable
+from dynomite_mp.disk.replayable import loadable, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
 from dynomite_mp.protocol.redis import field_expiry
+from dynomite_mp.protocol.redis.mislogged import OMITTED_KEYS
 from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request

@@ -1,12 +1,6 @@
 """Finds the commands in the workbench's log that a replay might not execute as the workbench did.
 
-A server rewrites some commands for its log, and can mistake a key or a value for an option:
-
-    executed                                logged by Valkey 9.1 (the last one also by Redis 8)
-    HSETEX nx FNX FIELDS 1 f v              HSETEX FIELDS 1 f v
-    HSETEX k EX 9 EX 8 .., and MSETEX       HSETEX k EX 9 PXAT .., which is a syntax error
-    HINCRBY fields f 1, if f expires        HSETEX fields PXAT .., which is a syntax error
-    SET k v IFEQ get GET                    SET k v IFEQ
+protocol.redis.mislogged describes the cases.
 
 The journal gets the resulting values instead of such a command, so it is safe to reject a command that is correct.
 """
@@ -16,14 +10,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.protocol.redis.framer import frame_replies
+from dynomite_mp.protocol.redis.mislogged import COMPARISONS, CONVERTED, OPTIONS
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 REWRITTEN: Final = re.compile(rb"\n(?i:[hm]setex|ifeq|ifne)\r")
-OMITTED_KEYS: Final = frozenset({b"nx", b"xx", b"fnx", b"fxx"})
-"""The log may not name a written key that is one of these in lower case."""
-CONVERTED: Final = frozenset({b"ex", b"px", b"exat"})  # a correct log has PXAT instead
-COMPARISONS: Final = frozenset({b"ifeq", b"ifne"})
-OPTIONS: Final = OMITTED_KEYS | CONVERTED | COMPARISONS | {b"pxat", b"keepttl", b"fields"}
 HSETEX_WORDS_LEAST: Final = 6
 
 

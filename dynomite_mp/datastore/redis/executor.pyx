@@ -30,7 +30,7 @@ from dynomite_mp.protocol.log.slices cimport (
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, DATABASE, DEADLINE, KEYS, KIND, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    CANCELLED, COMMAND, DATABASE, DEADLINE, KEYS, KIND, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
@@ -54,18 +54,18 @@ cdef object REMOVES_RECORD = re.compile(rb"flushall|flushdb|swapdb|dyno:forget",
 
 @cython.final
 cdef class RedisExecutor:
-    """See datastore.interface.Executor. `effects` is a writes.Effects, and `values` is Datastore.values."""
+    """See datastore.interface.Executor. It gets a writes.Effects, Datastore.values and Applier.write."""
 
-    cdef object connection, owns, rights, watches, effects, position, values, field_deadlines, trials
+    cdef object connection, owns, rights, watches, effects, position, values, write, field_deadlines, trials
     cdef dict functions             # the datastore's, when they were last listed
     cdef dict watched               # Watches.by_key
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
-    def __init__(self, connection, owns, rights, watches, effects, position, values):
+    def __init__(self, connection, owns, rights, watches, effects, position, values, write):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
         self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
-        self.watched = watches.by_key
+        self.watched, self.write = watches.by_key, write
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
@@ -168,6 +168,9 @@ cdef class RedisExecutor:
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
             checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
             [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
+            self.effects.note_increments(hash_writes)
+        if self.effects.mislogged:
+            yield from self._store_again(plans, record, clock_ms())
         if self.watched:
             for plan in plans:
                 if plan.watch and plan.how == transactions.WATCH:
@@ -181,6 +184,16 @@ cdef class RedisExecutor:
         operations, are_merged = [plan.writes.listed() for plan in plans], [plan.given is not None for plan in plans]
         for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, now_ms))):
             plan.writes = as_writes(writes)
+
+    def _store_again(self, list plans, record, now_ms):
+        """Write the values of the keys that may be mislogged, here and at the followers."""
+        cdef Plan plan
+        keys, self.effects.mislogged = sorted(filter(self.owns, self.effects.mislogged)), set()
+        written = [plan.writes for plan in plans if plan.writes.count]
+        if keys and written:
+            values = yield from self.values(keys, False, now_ms)
+            yield from self.write([(one[DATABASE], one[COMMAND]) for one in values], record)
+            written.pop().extend([(REPLAY, *one[1:]) for one in values])
 
     cdef bint calls_unknown_function(self, list plans) except -1:
         """Coordinators turn a function that writes into a script, unless they do not know it yet. So only the listing

@@ -93,7 +93,9 @@ class RedisStore:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
         effects = Effects(owns, self._creates_consumers)
         position = Position(self._transactions.key, self._options.is_only_shard)
-        return RedisExecutor(self._transactions, owns, self._rights, Watches(), effects, position, self._results)
+        return RedisExecutor(
+            self._transactions, owns, self._rights, Watches(), effects, position, self._results, self._applier.write
+        )
 
     def _results(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         """Return the values for the entry of a transaction that has just ended."""

@@ -41,6 +41,7 @@ from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.effects import effect
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys, frame_requests
+from dynomite_mp.protocol.redis.mislogged import OPTIONS, may_be_mislogged
 from dynomite_mp.protocol.redis.moves import moved
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -159,12 +160,24 @@ class Effects:
         self._streams = StreamState(creates_consumers)
         self.now_ms = 0
         """When the current transaction began."""
+        self.mislogged: set[bytes] = set()
+        """The keys of its writes that a restart of the datastore could lose."""
+
+    def note_increments(self, hash_writes: Sequence[Write]) -> None:
+        """Take the writes of hashes whose fields may expire. HINCRBY does not pass `writes_of`."""
+        for _, _, keys, command, _, _ in hash_writes:
+            is_option = any(split_name(key)[1].lower() in OPTIONS for key in keys)
+            if is_option and may_be_mislogged(words_in(command), fields_expire=True):
+                self.mislogged.update(keys)
 
     def writes_of(self, database: int, row: Command, words: Words, command: bytes, reply: bytes) -> list[Write]:
         """Return the writes of a client's command that has succeeded."""
         if row.name == "xreadgroup" and group_claims.is_ambiguous(words, reply):
             return [(RELOAD, database, tuple(dict.fromkeys(keys_of(row, words, command, database))), b"", b"", 0)]
         writes = writes_of(database, row, words, command, reply)
+        if writes and may_be_mislogged(words):
+            self.mislogged.update(keys := keys_of(row, words, command, database))
+            return [(RELOAD, database, keys, b"", b"", 0)] if row.name == "hsetex" else writes
         if row.name in COMPLETED:
             return self._streams.complete(database, row.name, words, reply, writes, self.now_ms)
         return writes
@@ -180,6 +193,7 @@ class Effects:
         if row is None:
             if state == KEYS_UNKNOWN:
                 written = [name for word in words[1:] if self._owns(name := named(calls.database, word))]
+            self.mislogged.update(written if may_be_mislogged(words) else ())
             calls.writes.extend(_of_newer(calls.database, words, reply, tuple(written), has_keys=state != NO_KEYS))
         elif row.name in MESSAGES:
             calls.messages.append(words)
@@ -195,6 +209,7 @@ class Effects:
                 calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
                 return
             if (command := absolute(asked, calls.now_ms)) is not asked:
+                self.mislogged.update(keys_of(row, words, asked, calls.database) if may_be_mislogged(words) else ())
                 words = words_in(command)
             calls.writes.extend(self.writes_of(calls.database, row_of(words) or row, words, command, reply))
             if row.name == "swapdb":  # unknown_effects finds the keys that it concerns
