@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from dynomite_mp.atomic_file import sync_directory, write_atomically
+from dynomite_mp.atomic_file import sync_directory, sync_file, write_atomically
 
 log = logging.getLogger("dynomite_mp.supervisor")
 
@@ -94,7 +94,7 @@ def _overwrite(path: Path, content: bytes) -> None:
         file.write(content)
         file.truncate()
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
 
 
 def heal(path: Path, data_dir: Path) -> None:
@@ -138,7 +138,7 @@ def keep_tail(path: Path, offset: int, data_dir: Path) -> Path:
                 while part := source.read(1 << 20):
                     target.write(part)
             target.flush()
-            os.fsync(target.fileno())
+            sync_file(target.fileno())
     except OSError:
         kept.unlink(missing_ok=True)
         raise

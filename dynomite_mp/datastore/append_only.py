@@ -36,7 +36,7 @@ from typing import Final
 
 from dynomite_mp import checked_files, page_cache
 from dynomite_mp.atomic_file import sync_directory
-from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap
+from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap, has_writes_after
 from dynomite_mp.datastore.redis.append_only_scan import scan_commands
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
@@ -115,7 +115,7 @@ def files_in_use(directory: Path) -> list[Path]:
     """Return the files of a running server, oldest first. Raise OSError or Damaged."""
     if (directory / SINGLE_FILE).exists():
         return [directory / SINGLE_FILE]
-    listed = _listed(directory / FOLDER / MANIFEST)
+    listed = _listed(manifest) if (manifest := directory / FOLDER / MANIFEST).exists() else {}
     return [directory / FOLDER / name for name in sorted(listed, key=listed.__getitem__)]
 
 
@@ -242,7 +242,7 @@ def _scan(path: Path, has_replicas: bool) -> tuple[int, bool]:
             return len(content), False
         begin = _end_of_snapshot(path, content) if bytes(content[:5]) == b"REDIS" else 0
         end, is_damaged = scan_commands(content[begin:], allows_nesting=not has_replicas)
-        return begin + end, is_damaged
+        return begin + end, is_damaged or has_writes_after(path, begin + end)
 
 
 def _check_snapshot(path: Path, content: memoryview) -> None:

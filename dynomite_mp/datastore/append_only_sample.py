@@ -31,16 +31,26 @@ def take_sample(path: Path, size: int, run_id: int) -> None:
 
 
 def has_gap(path: Path, end: int, run_id: int) -> bool:
-    """Whether the first `end` bytes contradict the sample. A damaged sample, or one of another file, says nothing."""
-    stored = content_of(sample) if (sample := path.with_name(SAMPLE)).exists() else b""
-    if stored != _with_checksum(stored[: FIELDS.size]):
-        return False
-    name, inode, sampled_run_id, size, *ends = FIELDS.unpack_from(stored)
-    if (name, inode) != (path.name.encode(), path.stat().st_ino):
-        return False
+    """Whether the first `end` bytes contradict the sample."""
+    sampled_run_id, size, ends = _sample_of(path)
     if sampled_run_id == run_id and path.stat().st_size < size:
         return True
     return not all(map(bytes.startswith, ends, _ends(path, size, end)))
+
+
+def has_writes_after(path: Path, end: int) -> bool:
+    """Whether the file still has a sampled write behind `end`. A damaged length otherwise looks like a torn tail."""
+    _, size, ends = _sample_of(path)
+    return end < size <= path.stat().st_size and ends[-1].startswith(_ends(path, size, size)[-1])
+
+
+def _sample_of(path: Path) -> tuple[int, int, list[bytes]]:
+    """Return the run id, the size and both ends. A damaged sample, or one of another file, counts as empty."""
+    stored = content_of(sample) if (sample := path.with_name(SAMPLE)).exists() else b""
+    if stored != _with_checksum(stored[: FIELDS.size]):
+        return 0, 0, []
+    name, inode, run_id, size, *ends = FIELDS.unpack_from(stored)
+    return (run_id, size, ends) if (name, inode) == (path.name.encode(), path.stat().st_ino) else (0, 0, [])
 
 
 def _ends(path: Path, size: int, end: int) -> list[bytes]:

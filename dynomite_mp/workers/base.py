@@ -36,6 +36,7 @@ from typing import Any, NoReturn
 import uvloop
 
 from dynomite_mp import log
+from dynomite_mp.atomic_file import reporting_syncs
 from dynomite_mp.config.credentials import Credentials
 from dynomite_mp.config.process_title import process_title, set_title
 from dynomite_mp.config.reading import Address, Config
@@ -327,7 +328,8 @@ def run(worker_class: type[Worker], context: WorkerContext) -> NoReturn:
 async def _main(worker_class: type[Worker], context: WorkerContext) -> ExitCode:
     SECURITY.take(context.credentials, context.config, context.port.slab)
     DISTANCE.take(context.config)
-    return await WorkerLoop(worker_class(context)).run()
+    with reporting_syncs(context.note_progress):
+        return await WorkerLoop(worker_class(context)).run()
 
 
 def leave_parent(context: WorkerContext) -> None:

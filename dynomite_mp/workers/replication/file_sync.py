@@ -55,7 +55,8 @@ class FileSync:
         self._files = files
         self._gaps = GapWatch(self._directory, socket_path, run_id) if socket_path else None
         self._trouble = self._ends_trouble = self._gaps_trouble = self.alert = ""
-        self._synced: dict[Path, tuple[int, int]] = {}  # size and mtime of each file at its last sync
+        self._synced: dict[Path, tuple[int, int, int]] = {}  # inode, size and mtime of each file at its last sync
+        self._is_whole = False
         self._mark = data_dir / MARK
         self._noting = threading.Lock()  # `end` may run beside the last `sync`
 
@@ -92,23 +93,23 @@ class FileSync:
             try:
                 with path.open("rb") as file:
                     found = os.fstat(file.fileno())
-                    if before.get(path) != (found.st_size, found.st_mtime_ns):
+                    if before.get(path) != (found.st_ino, found.st_size, found.st_mtime_ns):
                         os.fdatasync(file.fileno())
-                    self._synced[path] = found.st_size, found.st_mtime_ns
+                    self._synced[path] = found.st_ino, found.st_size, found.st_mtime_ns
             except FileNotFoundError:  # the datastore has just rewritten its append-only file
                 pass
             except OSError as problem:
                 trouble = f"{path}: {problem.strerror}"
-        if self._synced != before:
+        if self._synced != before or not self._is_whole:
             self._look_for_gap()
         return trouble
 
     def _look_for_gap(self) -> None:
         """Lost bytes stay missing, so the next call makes up for one that fails."""
-        before, self._gaps_trouble = self._gaps_trouble, ""
+        before, self._gaps_trouble, self._is_whole = self._gaps_trouble, "", False
         try:
             if self._gaps is not None:
-                self._gaps.compare()
+                self._is_whole = self._gaps.compare()
         except (FileNotFoundError, ConnectionError, TimeoutError, BlockingIOError) as problem:
             log.debug("the datastore is down, busy or replacing its append-only files: %s", problem)
         except (OSError, append_only.Damaged) as problem:

@@ -3,6 +3,7 @@ a script keeps out of the append-only file."""
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -253,6 +254,23 @@ def test_an_append_only_file_that_is_shortened_under_its_server_is_rewritten(nod
     assert node.call("SET", "before", 1) == b"OK"
     os.truncate(shortened := damage.append_only_files(node)[-1], 0)
     wait_for(lambda: node.call("INCR", "after") and not shortened.exists(), 60, "the rewrite")
+    assert node.restart().call("EXISTS", "before", "after") == 2
+
+
+@pytest.mark.parametrize("fault", ["deleted", "replaced", "folder moved"])
+def test_an_append_only_file_that_is_lost_under_its_server_is_rewritten(nodes, fault):
+    node = nodes.start(datastore_persistence="aof_everysec")
+    node.call("SET", "before", 1)
+    path, other = damage.append_only_files(node)[-1], node.directory / "other"
+    if fault == "deleted":
+        path.unlink()
+    elif fault == "replaced":
+        shutil.copy2(path, other).replace(path)
+    else:
+        path.parent.rename(other)
+    manifest = path.with_name("appendonly.aof.manifest")
+    wait_for(lambda: manifest.exists() and path.name not in manifest.read_text(), 60, "the rewrite")
+    node.call("SET", "after", 1)
     assert node.restart().call("EXISTS", "before", "after") == 2
 
 

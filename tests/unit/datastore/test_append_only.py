@@ -145,6 +145,17 @@ def test_a_start_finds_a_gap_by_the_last_sample(folder, left, appended, run_id, 
     append_only.check(folder.parent, has_replicas=False, run_id=run_id)
 
 
+def test_a_damaged_length_is_not_taken_for_a_torn_tail(folder):
+    (path := folder / FIRST).write_bytes(content := WHOLE + request("SET", "a", "x" * 10_000) + TRANSACTION * 100)
+    take_sample(path, len(content), 1)
+    path.write_bytes(content.replace(b"$10000", b"$90000"))
+    with pytest.raises(StoreError, match=f"is damaged behind byte {len(WHOLE)}"):
+        append_only.check(folder.parent, has_replicas=False)
+    path.write_bytes(content[:5000].ljust(len(content), b"\0"))
+    append_only.check(folder.parent, has_replicas=False)
+    assert path.read_bytes() == WHOLE
+
+
 def with_manifest(text):
     return lambda folder: (folder / append_only.MANIFEST).write_text(text)
 

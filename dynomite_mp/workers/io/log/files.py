@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import page_cache
+from dynomite_mp.atomic_file import sync_file
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.replication.log.checksums import sealed, unsealed
@@ -59,17 +60,12 @@ def log_ids_in(directory: Path) -> set[int]:
 
 
 class ShardFiles:
-    """See replication.log.ports.Disk. `on_synced` follows each sync of a saved file, so that the supervisor does not
-    take several slow ones for a hang."""
+    """See replication.log.ports.Disk."""
 
-    def __init__(
-        self, directory: Path, *, has_crashed: bool = False, first: Callable[[], None] = lambda: None,
-        on_synced: Callable[[], None] = lambda: None,
-    ) -> None:  # fmt: skip
+    def __init__(self, directory: Path, *, has_crashed: bool = False, first: Callable[[], None] = lambda: None) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory = directory
         self._has_crashed = has_crashed
-        self._on_synced = on_synced
         self._spare = SpareSpace(directory / "spare", first)
         self._records: dict[str, SegmentFiles] = {}
         self._changes: ChangedKeysFile | None = None
@@ -87,7 +83,7 @@ class ShardFiles:
             with fresh.open("wb") as file:
                 file.write(sealed(_identity_of(fresh)))
                 file.flush()
-                os.fdatasync(file.fileno())
+                sync_file(file.fileno(), only_data=True)
             fresh.replace(self._directory / "identity")
         except OSError as failure:  # the old file stays, so a copy is still taken for one
             log.error("%s cannot be written: %s; check the disk of data_dir", fresh, failure.strerror)
@@ -142,12 +138,10 @@ class ShardFiles:
             file.write(content)
             file.flush()
             if sync:
-                os.fdatasync(file.fileno())
-                self._on_synced()
+                sync_file(file.fileno(), only_data=True)
         fresh.replace(self._directory / name)
         if sync:
             sync_path(self._directory)
-            self._on_synced()
 
     def close(self) -> None:
         for records in self._records.values():
@@ -167,7 +161,7 @@ def _identity_of(path: Path) -> tuple[int, ...]:
 def sync_path(path: Path) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        os.fsync(fd)
+        sync_file(fd)
     finally:
         os.close(fd)
 

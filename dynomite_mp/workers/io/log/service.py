@@ -367,9 +367,7 @@ class LogService(LogHost):
     def disk(self, shard: Shard) -> ShardFiles:
         if shard.name not in self._files:
             directory, has_crashed = self._directory / shard.name, self._mark.has_crashed
-            self._files[shard.name] = ShardFiles(
-                directory, has_crashed=has_crashed, first=self._claim_files, on_synced=self._context.note_progress
-            )
+            self._files[shard.name] = ShardFiles(directory, has_crashed=has_crashed, first=self._claim_files)
         return self._files[shard.name]
 
     def datastore(self, shard: Shard) -> Datastore:

@@ -233,7 +233,7 @@ class MoveService:
 
     def disk(self, shard: str) -> ShardFiles:
         if shard not in self._files:
-            self._files[shard] = ShardFiles(self._directory / shard, on_synced=self._context.note_progress)
+            self._files[shard] = ShardFiles(self._directory / shard)
         return self._files[shard]
 
     def shards_on_disk(self) -> Sequence[str]:
