@@ -107,15 +107,16 @@ class Rehearsal:
             return str(error)
         if why := self._target.objection(entry):
             return why
-        kind = entry.dump[0], version_of(entry.dump), len(entry.dump).bit_length()
+        size_bytes = self._target.size_of(entry)
+        kind = entry.dump[0], version_of(entry.dump), size_bytes.bit_length()
         # A limit on the size, such as memcached's, may lie within a size class.
-        is_largest = len(entry.dump) + len(entry.key) > max(self._largest_tried, LARGE_BYTES)
+        is_largest = size_bytes > max(self._largest_tried, LARGE_BYTES)
         if kind not in self._refusals or (is_largest and not self._refusals[kind]):
-            self._largest_tried = max(self._largest_tried, len(entry.dump) + len(entry.key))
+            self._largest_tried = max(self._largest_tried, size_bytes)
             name = entry.key + self._scratch if self._has_key_patterns else self._scratch
             # A scratch name that is not allowed, or memory that is full now, says nothing about the value.
             cannot_try = self._unwritable(entry.database, [name], or_full=True)
-            sample = RdbEntry(entry.database, name, entry.dump, PAST_MS, entry.flags)
+            sample = self._target.renamed(entry, name, PAST_MS)
             self._refusals[kind] = "" if cannot_try else self._tried([sample])
         return self._refusals[kind]
 

@@ -113,12 +113,13 @@ def _load(backup: Backup, loader: Loader, *, shifts_expiry: bool = False) -> Out
         loader.progress.note(f"the change log is not used; --at {time_text(span[1])} would add the later writes")
     shift_ms = loader.target.cluster.now_ms() - manifest.started_ms
 
+    def shifted_ms(expires_ms: int) -> int:
+        """The shift must not make a valid expiry too late for the datastore."""
+        return expires_ms and min(max(expires_ms + shift_ms, 1), max(expires_ms, loader.target.last_expiry_ms))
+
     def shifted(batch: Batch) -> Batch:
         dumps = ((e, values.with_shifted_fields(e.dump, shift_ms)) for e in batch)
-        return [
-            RdbEntry(e.database, e.key, dump, e.expires_ms and max(e.expires_ms + shift_ms, 1), e.flags)
-            for e, dump in dumps
-        ]
+        return [RdbEntry(e.database, e.key, dump, shifted_ms(e.expires_ms), e.flags) for e, dump in dumps]
 
     with contextlib.ExitStack() as stack:
 

@@ -20,10 +20,11 @@ from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_err
 from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.progress import Problems, Progress
-from dynomite_mp.backup.rdb_file import Batch, version_of
+from dynomite_mp.backup.rdb_file import Batch, packed_string, sealed, version_of
 from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
 from dynomite_mp.errors import BackupError, StoreError
 from dynomite_mp.membership.token import tagged
+from dynomite_mp.protocol.memcache.items import EXPIRY_MOST
 from dynomite_mp.protocol.redis import patterns
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -35,6 +36,7 @@ STREAMS_WITH_COUNTERS: Final = (19, 21)  # RDB types whose portable form lacks o
 BACKLOG_BYTES: Final = 256 << 20
 BACKLOG_CHECK_S: Final = 2.0
 NATIVE, PORTABLE, PLAIN, COMMANDS = range(4)  # the forms of a value, in the order in which they are tried
+FLAGS_BYTES: Final = 4  # of a memcached item whose flags are not 0
 OTHER_VERSION: Final = "DUMP payload version"
 
 T = TypeVar("T")
@@ -61,6 +63,7 @@ class Target(ABC):
     """What writing to Redis and to memcached have in common. An entry with an empty payload deletes its key."""
 
     expiry_tolerance_ms = 0
+    last_expiry_ms = (1 << 63) - 1
     keeps_flags = False
 
     def __init__(self, cluster: Cluster, consistency: str, progress: Progress) -> None:
@@ -110,6 +113,14 @@ class Target(ABC):
 
     @abstractmethod
     def load_libraries(self, codes: Iterable[bytes]) -> None: ...
+
+    def size_of(self, entry: RdbEntry) -> int:
+        """Return the size to which the datastore's limit for one key applies."""
+        return len(entry.key) + len(entry.dump)
+
+    def renamed(self, entry: RdbEntry, name: bytes, expires_ms: int) -> RdbEntry:
+        """Return an entry under a scratch name that the datastore accepts only if it accepts this one."""
+        return RdbEntry(entry.database, name, entry.dump, expires_ms, entry.flags)
 
     # ---- the connection
 
@@ -386,7 +397,18 @@ class MemcachedTarget(Target):
     """Writes at the cluster's configured consistency level: the protocol cannot choose another."""
 
     expiry_tolerance_ms = 3000  # memcached counts in seconds, each server by its own clock
+    last_expiry_ms = EXPIRY_MOST * 1000
     keeps_flags = True
+
+    def size_of(self, entry: RdbEntry) -> int:
+        return len(entry.key) + len(values.decoded(entry.dump).content) + FLAGS_BYTES * bool(entry.flags)
+
+    def renamed(self, entry: RdbEntry, name: bytes, expires_ms: int) -> RdbEntry:
+        """The size limit includes the name, so a shorter name is padded, and a longer one shortens the value."""
+        name = name.ljust(len(entry.key), b"_")
+        content = values.decoded(entry.dump).content[len(name) - len(entry.key) :]
+        dump = sealed(b"\0" + packed_string(content), version_of(entry.dump))
+        return RdbEntry(entry.database, name, dump, expires_ms, entry.flags)
 
     def _greet(self, connection: Connection) -> None:
         self._server = Memcached(connection)
@@ -403,7 +425,7 @@ class MemcachedTarget(Target):
                 item_line(b"ms", entry.key, b"%d F%d T%d" % (len(content), entry.flags, expiry_s)),
                 content + b"\r\n",
             )
-            if expiry_s >= 1 << 31:
+            if entry.expires_ms > self.last_expiry_ms:
                 raise _Unwritable("memcached cannot store an expiry after 2038")
         if line is None:
             raise _Unwritable("its name is empty or too long for memcached")
