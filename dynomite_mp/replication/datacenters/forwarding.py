@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
-from dynomite_mp.replication.datacenters.homes import Homes, moves_in
+from dynomite_mp.replication.datacenters.homes import STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
@@ -59,6 +59,12 @@ class Forwarding:
     def stays_local(self, command: bytes, level: int) -> bool:
         """Return whether a request goes to this datacenter's leader, even if it travels as a write."""
         return bool(self._local.leader) and not (self.has_failed_over or self.takes_any([command], level))
+
+    def has_own_route(self, command: bytes, level: int) -> bool:
+        """Return whether a write runs in another datacenter than a DEL of its key would."""
+        found = self.homes.rule_of(command)
+        usual = self.homes.first if level == AT_EVERY_DATACENTER else self._env.datacenter
+        return found is not None and found[0] == STREAMS and self.homes.home_of(*found, self.moves) != usual
 
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
         """Returns whether one datacenter orders the write, and it is on its way there."""

@@ -5,7 +5,7 @@ import pytest
 from tests.e2e.log.stage import PATIENT, leader_first, log_stage
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import Resp
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.scenarios import pipelines
 
 ON_DISK = {"datastore_engine": "lmdb", "datastore_persistence": None}
@@ -38,3 +38,22 @@ def test_a_mixed_pipeline_takes_few_entries_with_several_datacenters():
             assert many(client, at_home)[2:] == [b"stream", 1]
         assert [name for name, count in counts.items() if count >= 50 and name != "XREAD"] == []  # streams have a home
         stage.cluster.wait_equal()
+
+
+def test_writes_of_a_stream_keep_their_order_outside_its_home():
+    with log_stage("2x2", **PATIENT, io_workers=2) as stage:
+        for number in range(8):
+            key = f"x{number}"
+            with stage.cluster.nodes[-1].connect(30) as client:
+                adding = [("SELECT", number % 2), ("XADD", key, 1, "f", 1), ("INCR", "n"), ("XADD", key, 2, "f", 1)]
+                assert many(client, [*adding, ("EXPIRE", key, 1000), ("PERSIST", key)])[-2:] == [1, 1]
+                assert many(client, [("XADD", key, 3, "f", 1), ("DEL", key), ("EXISTS", key)]) == [b"3-0", 1, 0]
+
+
+def test_a_scan_behind_a_write_sees_the_pop_of_a_blocked_client():
+    with log_stage(**PATIENT, io_workers=1) as stage:
+        leader = leader_first(stage.cluster)[0]
+        with leader.connect(30) as consumer, leader.connect(30) as producer:
+            consumer.send("BZPOPMIN", "z", 0)
+            wait_for(lambda: b"blocked_clients:1" in producer.call("INFO", "clients"), 30, "the blocked client")
+            assert many(producer, [("ZADD", "z", 1, "a", 2, "b"), ("ZSCAN", "z", 0)]) == [2, [b"0", [b"b", b"2"]]]

@@ -19,7 +19,7 @@ class ClientConn(SourceConn):
         """The id of the last command, or 0 if there was none."""
     @property
     def awaits_leader(self) -> bool:
-        """Whether an unanswered request needs the reply of a leader."""
+        """Whether an unanswered request needs the reply of a leader, and none may serve a blocked client."""
     def figures(self) -> tuple[int, int, int, int, int, int]:
         """Return the fd, age and idle time in seconds, unanswered bytes, free input bytes and output capacity."""
     def close(self) -> None: ...

@@ -158,7 +158,7 @@ cdef class ClientConn(SourceConn):
 
     @property
     def awaits_leader(self):
-        return self.awaited_tail > self.queue.head
+        return self.waking_tail <= self.queue.head < self.awaited_tail
 
     def figures(self):
         cdef uint64_t now_ns = monotonic_ns()

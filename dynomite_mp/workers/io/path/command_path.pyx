@@ -418,7 +418,7 @@ cdef void hold_key(ClientConn client) noexcept:
     """Make later reads and writes of its key wait for the client's last request (SourceConn.may_follow)."""
     client.queue.items[(client.queue.tail - 1) & client.queue.mask].conflict = CONFLICT_WHOLE
     client.follow(False)
-    client.leader_run, client.stream = client.queue.tail, -1
+    client.leader_run, client.stream = client.queue.tail, min(client.stream, -1)
 
 
 cdef class Asker(SourceConn):

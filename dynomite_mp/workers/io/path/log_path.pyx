@@ -53,6 +53,7 @@ cdef extern from "<string.h>" nogil:
 
 cdef enum:
     ORDERED_READS_MOST = 128        # behind one write; more would load the leader, and keep large replies in the log
+    WITH_OWN_ROUTE = -2             # SourceConn.stream while a request of `has_own_route` may be unanswered
     TOUCH_PERIOD_BITS = 28          # a key that is read is touched in every period of 2 ** 28 ns, about 0.27 s
     HASHED_BYTES_MOST = 256
     DIRECT_RACKS_MOST = 64
@@ -67,6 +68,34 @@ cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
 
 # By the levels of membership.route.
 cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
+
+
+cdef bint has_own_route(LogPath log_path, SourceConn source, const CommandRow* row, const Place* place, const char* p,
+                        size_t n) except -1:
+    """Return whether a write may run in another datacenter than other writes of its key, as XADD and EXPIRE do."""
+    if row.name[0] != c'x' or row.access != ACCESS_WRITE or source.frames_replies or place.is_unowned:
+        return False
+    if log_path.service is None:                    # only the first io worker knows the homes
+        return log_path.owners.is_logged
+    forwarding = log_path.coordinators[log_path.shard_of(place.token)].forwarding
+    level = LOG_LEVELS[(place.flags & WITH_LEVEL) >> LEVEL_SHIFT]
+    return forwarding is not None and forwarding.has_own_route(p[:n], level)
+
+
+cdef bint changes_route(LogPath log_path, SourceConn source, const CommandRow* row, const Place* place, const char* p,
+                        size_t n) except -1:
+    """Return whether a write could overtake an unanswered request on its token that runs in another datacenter."""
+    cdef Request* earlier
+    cdef uint64_t at
+    if source.leader_tail <= source.queue.head:
+        return False
+    cdef bint is_own = has_own_route(log_path, source, row, place, p, n)
+    if is_own or source.stream == WITH_OWN_ROUTE:
+        for at in reversed(range(source.queue.head, source.leader_tail)):
+            earlier = source.queue.items[at & source.queue.mask]
+            if earlier.state == REQUEST_WAITING and earlier.token == place.token:
+                return (earlier.remote_pending != 0) != is_own
+    return False
 
 
 cdef class LogPath:
@@ -152,7 +181,7 @@ cdef class LogPath:
         cdef bint needs_leader = place.conflict == CONFLICT_LEADER
         cdef bint may_go = source.may_follow(place.token, place.has_several, needs_leader)
         if needs_leader and may_go:
-            return True
+            return not (self.owners.table.has_remote and changes_route(self, source, row, place, p, n))
         if not needs_leader and source.waking_tail > source.queue.head:
             return False
         cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
@@ -171,7 +200,12 @@ cdef class LogPath:
                         const char* p, size_t n) except -1:
         """Record that the last queued request goes to a leader."""
         cdef int64_t stream = self.stream_of(source, place, is_split, p, n)
-        source.stream = stream if stream == source.stream or source.leader_tail <= source.queue.head else -1
+        if self.owners.table.has_remote and queue_len(&source.queue) and has_own_route(self, source, row, place, p, n):
+            source.queue.items[(source.queue.tail - 1) & source.queue.mask].remote_pending = 1
+            stream = WITH_OWN_ROUTE
+        if stream != source.stream and source.leader_tail > source.queue.head:
+            stream = min(stream, source.stream, -1)
+        source.stream = stream
         if row.access == ACCESS_WRITE:
             source.write_tail = source.queue.tail
         if row.conflict != CONFLICT_OVERWRITE or (place.flags & WITH_LEVEL) >> LEVEL_SHIFT != LEVEL_ONE:
