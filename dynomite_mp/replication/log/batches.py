@@ -56,6 +56,7 @@ from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredR
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, unlogged_commands
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
+from dynomite_mp.replication.log.slow_requests import SlowRequests
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -84,10 +85,12 @@ class Batches:
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
+        self._slow = SlowRequests(env)
 
     def forget_old(self) -> None:
         """To be called about once a second, between two batches."""
         self._stored.forget_unused()
+        self._slow.clear()
         self._overwrites.forget_old(self._env.wall_us())
         self._later.forget_old(self._env.wall_us())
         self._executor.forget_old(self._env.wall_ms())
@@ -112,13 +115,8 @@ class Batches:
 
     def hanging(self, origin: int) -> list[int]:
         """Return those of them that are being executed, and that can keep a datastore busy for long."""
-        found, may_hang = [], self._env.commands.may_hang
-        for asked in self.running.asked if self.running else ():
-            request = asked.request
-            commands = [request.payload] if type(request.payload) is bytes else request.payload
-            if asked.origin == origin and request.kind < BLIND and any(map(may_hang, commands)):
-                found.append(request.number)
-        return found
+        requests = [asked.request for asked in (self.running.asked if self.running else ()) if asked.origin == origin]
+        return [one.number for one in requests if one.kind < BLIND and self._slow.may_hang(origin, one)]
 
     def restate(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
         """An entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are reserved
@@ -379,6 +377,7 @@ class Batches:
         each would hang the datastores of all followers and datacenters too. A key that was only read gets no value,
         because the merge rules would take that for an overwrite."""
         datastore, later = self._copy.datastore, set[bytes]()
+        self._env.note_large(batch.size_bytes)
         for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
             keys = [key for write in work.writes for key in write[KEYS]]
             command = work.writes[0][COMMAND] if len(work.writes) == 1 and head[4] <= AT_ONE else b""

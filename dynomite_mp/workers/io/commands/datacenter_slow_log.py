@@ -72,6 +72,8 @@ class DatacenterSlowLog:
         await self._context.broadcasts.ask(OWN_DATACENTER, "reset_slow_log")
 
     def _note_late(self, asked: bytes, source: object, took_ns: int) -> None:
+        if (service := self._context.command_path.log) is not None:
+            service.note_large(len(asked))  # parsing copies the request
         session = self._context.command_path.session_behind(source)
         sender = (session.address.encode(), session.name) if session else (b"", b"")
         commands = slow_entries.commands_in(asked, session.script_calls if session else {})

@@ -1,9 +1,12 @@
 """A node that handles many commands sends no heartbeat, so it first tells the other nodes to wait."""
 
+from unittest import mock
+
 import msgpack
 import pytest
 
 from dynomite_mp.datastore.interface import BeforeMany, StoreOptions
+from dynomite_mp.datastore.redis import writes
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.protocol.redis.replies import encode_reply
 from dynomite_mp.protocol.redis.requests import request
@@ -46,3 +49,18 @@ def test_the_calls_of_a_script_are_announced_before_they_are_decoded(calls, size
     except StopIteration as end:
         assert len(end.value[0]) == 1
     assert [one.commands for one in later if type(one) is BeforeMany] == announced
+
+
+def test_the_inquiries_about_a_slow_request_parse_it_only_once():
+    world, replies = started(), []
+    leader, coordinator, _ = leader_first(world)
+    serve = leader._serve
+
+    def slow(shard, connection, exchange):
+        world.at(2_200_000 * (b"bulk" in exchange.payload), serve, shard, connection, exchange)
+
+    leader._serve = slow
+    with mock.patch.object(writes, "may_hang", wraps=writes.may_hang) as may_hang:
+        send(coordinator, Transaction(((b"SET", b"bulk", b"v"),)), "DC_QUORUM", lambda _, reply: replies.append(reply))
+        assert world.run(5, lambda: replies)
+    assert may_hang.call_count == 1
