@@ -23,9 +23,10 @@ from dynomite_mp import checked_files, page_cache
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import damaged_keys, free_space, journal, layout, ownership, partial_checkpoint
 from dynomite_mp.disk.checked_engine import CheckedEngine
+from dynomite_mp.disk.dump_versions import Versions
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
-from dynomite_mp.disk.loans import Loans, Replay, Versions
+from dynomite_mp.disk.loans import Loans, Replay
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.value_limit import ValueLimit
 from dynomite_mp.disk.workbench import Workbench

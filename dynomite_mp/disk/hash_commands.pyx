@@ -158,6 +158,7 @@ cdef bint do_hgetall(Records records, Call* call, Entry* entry) except -1:
     if not open_hash(records, entry, word(call, 1), &hash):
         return False
     if entry.record != NULL:
+        records.note_whole_read(entry)
         all_fields(records, entry, &listed.buf)
     cdef Field* fields = <Field*>buf_ptr(&listed.buf)
     cdef size_t at, count = buf_len(&listed.buf) // sizeof(Field)

@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.disk import layout
-from dynomite_mp.disk.loans import Job, Loans, Versions
+from dynomite_mp.disk.dump_versions import Versions
+from dynomite_mp.disk.loans import Job, Loans
 from dynomite_mp.disk.string_commands import has_fast_path
 from dynomite_mp.disk.value_limit import grown_key
 from dynomite_mp.disk.workbench import Name, Workbench
@@ -77,6 +78,8 @@ class Jobs:
             return Order(Job((frame,), 0, names, is_write), functools.partial(_log_if_unreadable, words[1]))
         if others := keys_elsewhere(row.name, words):
             return Order(Job((LOG_DATABASE, frame), 1, names + others, is_write))
+        if row.name == "dump":
+            self._loans.note_dump(names[0])
         job = Job((frame,), 0, names, is_write, grown=grown, has_fast_path=has_fast_path(row.name))
         return Order(job, _plain if row.name == "dump" else None)
 

@@ -1,4 +1,4 @@
-"""Tells the node while the store loads or writes back large values, during which it answers no request.
+"""Tells the node while the store loads, dumps or writes back large values, during which it answers no request.
 
 A connection asks for that with CLIENT CAPA. It then gets the size of the values before each such step, and a zero at
 the end of the turn. workers/io/log/disk_notices.py is the other end.

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.dump_versions import Versions
 from dynomite_mp.disk.expiring_fields import ExpiringFields
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
@@ -32,9 +33,7 @@ from dynomite_mp.disk.replayable import loadable, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
-from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.mislogged import OMITTED_KEYS
-from dynomite_mp.protocol.redis.plain_values import listpack_elements, plain_value
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 
@@ -44,7 +43,6 @@ SOME: Final = 500  # keys handled in one step, while clients wait
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
 UNLOGGED: Final = b"DYNOMITE.UNLOGGED"  # see workbench_module.c
 NO_FIELD: Final = -2  # from HPEXPIRETIME
-COMMON_VERSION: Final = 11  # the last DUMP version that Redis and Valkey share
 
 
 class Job(NamedTuple):
@@ -70,32 +68,6 @@ class Loan:
     kind: int = layout.STRING  # also for a missing key
     is_needed: bool = False  # since the last checkpoint, by a command that has no fast path
     journaled_bytes: int = 0  # since its last write-back; an estimate of its growth
-
-
-class Versions:
-    """Knows which DUMP versions the helper Valkey accepts, and converts payloads of other versions."""
-
-    def __init__(self, own: int) -> None:
-        self._own = own
-        self.is_valkey_9 = own >= field_expiry.VALKEY_VERSION  # or later
-
-    def fitted(self, dump: bytes) -> bytes:
-        """Return the payload in a format that the helper Valkey reads, or unchanged if there is none."""
-        version = int.from_bytes(dump[-10:-8], "little")
-        if version == self._own or version <= min(self._own, COMMON_VERSION):
-            return dump
-        plain = plain_value(dump, keeps_counters=True)
-        return plain or field_expiry.converted(dump, listpack_elements, for_valkey=self.is_valkey_9) or dump
-
-    @property
-    def has_field_expiry(self) -> bool:
-        return self._own >= field_expiry.REDIS_VERSION
-
-    def placing(self, record: Record) -> tuple[bytes | int, ...]:
-        """Return the words of the command that loads this record into the helper Valkey."""
-        if record.kind != layout.STRING:
-            return b"RESTORE", record.key, record.expires_ms, self.fitted(record.value), b"ABSTTL"
-        return b"SET", record.key, record.value, *((b"PXAT", record.expires_ms) if record.expires_ms else ())
 
 
 class Replay:
@@ -154,6 +126,7 @@ class Loans:
         self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
         self.large_values = LargeValues()
+        records.note_large = self.large_values.note
 
     @property
     def has_changes(self) -> bool:
@@ -206,6 +179,14 @@ class Loans:
     def stored_fields(self, name: Name) -> int:
         """Return the number of fields in the record of a hash, and 0 for any other key."""
         return layout.fields_in(self._records.get([self._records.row(*name)], as_stored=True)[0])
+
+    def note_dump(self, name: Name) -> None:
+        if self.is_lent(name):
+            self.large_values.note(self._estimated_bytes([self._records.row(*name)]))
+
+    def _estimated_bytes(self, rows: Sequence[bytes]) -> int:
+        stored_bytes = sum(map(layout.value_bytes, self._records.get(rows, as_stored=True)))
+        return stored_bytes + sum(self._lent[row].journaled_bytes for row in rows)
 
     def is_lent(self, name: Name) -> bool:
         return self._records.row(*name) in self._lent
@@ -324,9 +305,7 @@ class Loans:
         """Write back the keys of a batch. In a replay, their records replace the results of the batch's commands."""
         for name in names:
             self._expiring.forget(name)  # the write-back reads the deadlines again
-        self._bench.must([request(CLOCK, at_ms or 0)])
-        self._settle([self._records.row(*name) for name in names])
-        self._bench.must([RUN_CLOCK])
+        self._settle_at([self._records.row(*name) for name in names], at_ms or 0)
 
     def _journal(self, database: int, names: Collection[Name], commands: bytes) -> None:
         records = self._records
@@ -367,7 +346,7 @@ class Loans:
     def settle_new(self, *, are_all: bool) -> None:
         """Give new keys a record: all of them, or only if there are many. Does nothing while a script is paused."""
         if not self._bench.is_paused and (are_all or len(self._unrecorded) > SOME):
-            self._settle(list(self._unrecorded))
+            self._settle_at(list(self._unrecorded), self._records.now_ms)
 
     def unrecorded(self) -> dict[bytes, bytes]:
         """While a script is paused, return the checked-out keys, by row, that may exist without a record."""
@@ -377,13 +356,19 @@ class Loans:
         rows = (row for row in (*self._unrecorded, *declared, *self._undeclared.values()) if row in self._lent)
         return {row: self._lent[row].key for row in rows if not self._lent[row].is_counted}
 
+    def _settle_at(self, rows: Sequence[bytes], at_ms: int) -> None:
+        """Write keys back as of that time, so that none expires within a transaction. With 0, the clock runs."""
+        if rows:
+            self._bench.must([request(CLOCK, at_ms)])
+            self._settle(rows)
+            self._bench.must([RUN_CLOCK])
+
     def _settle(self, rows: Sequence[bytes]) -> None:
         records = self._records
         told, records.written = records.written, None  # a write-back is no change for watchers
         for first in range(0, len(rows), SETTLED_AT_ONCE):
             part = rows[first : first + SETTLED_AT_ONCE]
-            old_bytes = sum(map(layout.value_bytes, records.get(part, as_stored=True)))
-            self.large_values.note(told_bytes := old_bytes + sum(self._lent[row].journaled_bytes for row in part))
+            self.large_values.note(told_bytes := self._estimated_bytes(part))
             said = self._bench.must([one for row in part for one in self._reading(row)])
             self.large_values.note(sum(map(len, said)) - told_bytes)
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
@@ -417,7 +402,7 @@ class Loans:
         self._clear(asked)
 
     def take_all_back(self) -> None:
-        self.settle()
+        self._settle_at(list(self._changed), self._records.now_ms)
         for loan in self._lent.values():
             self.limit.returned((loan.database, loan.key))
         self._lent.clear()
@@ -457,7 +442,7 @@ class Loans:
             return [reply[1:-2] for reply in said[1:]]
         for key in keys:
             self.add(Job((request(b"TYPE", key),), 0, ((database, key),), False))
-        return [reply[1:-2] for reply in self.finish(database, 2)] if keys else []
+        return [reply[1:-2] for reply in self.finish(database, 2, in_multi=True)] if keys else []
 
     # ---- metrics
 

@@ -57,6 +57,7 @@ cdef class Records:
     cdef public dict lent
     cdef public list written
     cdef public bytes refusal
+    cdef public object note_large
     cdef readonly size_t changed_bytes
     cdef readonly size_t removed
     cdef readonly size_t mean_bytes
@@ -69,6 +70,7 @@ cdef class Records:
     cdef int fetch(self) except -1
     cdef Entry* stored(self, const Row* row) except NULL
     cdef Entry* living(self, const Row* row) except NULL
+    cdef int note_whole_read(self, const Entry* entry) except -1
     cdef int put(self, Entry* entry, uint8_t kind, int64_t expires_ms, Piece key, Piece value) except -1
     cdef int remove(self, Entry* entry) except -1
     cdef int drop_parts(self, const Entry* entry) except -1

@@ -1,4 +1,4 @@
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, final
 
 from dynomite_mp.disk.checkpoint import Checkpoint
@@ -17,6 +17,8 @@ class Records:
     """Unless None, each change appends its row followed by its key. Used for WATCH and tracking."""
     refusal: bytes | None
     """The error reply to all writes while they cannot be stored."""
+    note_large: Callable[[int], None] | None
+    """Gets the size of a large value before the fast path reads all of it. See large_values.py."""
 
     def __init__(self, engine: Engine, seed: bytes) -> None: ...
     @property

@@ -29,6 +29,7 @@ cdef enum:
     CHANGE_COST = 200           # bytes for an entry and its slot in a checkpoint
     WALK_MOST = 65536           # buckets
     ADJACENT_PARTS = 8
+    SMALL_BYTES = 65536         # reading such a value is not worth a call into Python
     RECORD_MOST = 0x7FFFFF00
 
 cdef uint8_t RECORD_TAG = NOTE_RECORD
@@ -174,6 +175,12 @@ cdef class Records:
         if entry.record != NULL and 0 < expiry_in(entry.record) <= self.now_ms:
             self.remove(entry)
         return entry
+
+    cdef int note_whole_read(self, const Entry* entry) except -1:
+        cdef int64_t size = head_of(entry).size if entry.record[0] == KIND_FIELDS else entry.size
+        if size > SMALL_BYTES and self.note_large is not None:
+            self.note_large(size)
+        return 0
 
     # ---- writing
 

@@ -269,6 +269,7 @@ cdef bint do_dump(Records records, Call* call, Entry* entry) except -1:
     cdef bytes dump
     if entry.record == NULL:
         return say_none(call)
+    records.note_whole_read(entry)
     value = value_in(entry)
     dump = value.p[:value.n]
     if entry.record[0] == KIND_STRING:

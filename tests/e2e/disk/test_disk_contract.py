@@ -88,3 +88,15 @@ def test_a_script_changes_a_large_hash_without_loading_it(tmp_path):
         assert "Write commands are not allowed" in str(store.call("EVAL_RO", f"return {CALLS[0]}", 1, "h"))
         stored, expected = store.crash().call("HGETALL", "h"), other.call("HGETALL", "h")
         assert canonical(b"hash", stored) == canonical(b"hash", expected)
+
+
+@pytest.mark.parametrize("command", [("FLUSHDB",), ("SWAPDB", 1, 2), ("RANDOMKEY",), ("KEYS", "*")])
+def test_a_command_on_a_whole_database_keeps_the_time_of_its_transaction(tmp_path, command):
+    slow = "EVAL", "for _ = 1, 1e7 do end", 0
+    database = 0 if command[0] == "KEYS" else 1
+    before = [("SELECT", 1), ("SET", "other", 1), ("SELECT", 0), ("SET", "n", 5, "PX", 5), ("INCRBYFLOAT", "n", 1)]
+    before += [("RPUSH", "new", "a"), ("PEXPIRE", "new", 5)]
+    after = [("SELECT", 0), ("INCRBYFLOAT", "n", 1), ("RPUSH", "new", "b")]
+    with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as client:
+        replies = many(client, [("MULTI",), *before, slow, ("SELECT", database), command, *after, ("EXEC",)])
+        assert replies[-1][-2:] == [b"7", 2]

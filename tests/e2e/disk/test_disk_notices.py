@@ -42,3 +42,17 @@ def test_a_wait_ends_with_the_turn_or_when_the_size_no_longer_explains_it(notice
     waits = []
     asyncio.run(run())
     assert len(waits) <= 1
+
+
+def test_the_store_tells_of_reading_a_large_value_whole(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as listener:
+        store.call("RPUSH", "stored", *["v" * 1000] * 3000)
+        store.call("SWAPDB", 1, 2)  # returns all keys to their records
+        store.call("RPUSH", "loaded", *["v" * 1000] * 4000)
+        store.call("HSET", "h", *(word for at in range(2000) for word in (at, "v" * 1000)))
+        store.checkpoint()
+        listener.call("CLIENT", "CAPA", "large-values")
+        for command in ("DUMP h", "HKEYS h", "HLEN h", "DUMP stored", "DUMP loaded", "LLEN loaded"):
+            store.call(*command.split())
+        listener.send("ECHO", "end")
+        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one] == [2, 2, 3, 4]
