@@ -27,6 +27,7 @@ AWAIT: Final = 6  # is answered when the shard has merged that origin up to that
 MOVE_HOME: Final = 7  # a rule, the datacenter, and whether the move is forced
 WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found to be right there
 RECALL: Final = 9  # the number and `since` of an earlier write of this origin, whose stored reply is wanted
+UNCONFIRMED: Final = 10  # a datacenter and keys; the reply is what it must AWAIT to have their writes, if anything
 
 MOVED: Final = b"\0"
 """The reply to a write whose home is another datacenter."""

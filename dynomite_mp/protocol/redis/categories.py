@@ -76,6 +76,7 @@ LISTED: Final = """
 """
 QUICK: Final = frozenset(
     {"del", "dyno:await", "getrange", "hgetall", "lmove", "lrange", "mset", "psetex", "rpoplpush", "set", "setex"}
+    | {"blmove", "blpop", "brpop", "brpoplpush"}  # they never block in a datastore
 )
 """Not in the category `fast`, but their time is bounded by the size of their arguments or of one value."""
 

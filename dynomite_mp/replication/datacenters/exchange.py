@@ -18,17 +18,18 @@ from typing import Final
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
-    FROM_REMOTE,
-    FROM_REMOTE_VALUE,
     HOME,
     KEYS,
     RESET,
     SEQ_BITS,
+    SOURCE,
+    WRITES,
     Entry,
     Write,
     entry_of,
 )
 from dynomite_mp.protocol.log.messages import AWAIT, CatchingUp, RemoteFetch, RemoteStatus, RemoteValues, Replies
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
@@ -52,6 +53,7 @@ from dynomite_mp.replication.datacenters.origins import (
 from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
+from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -80,6 +82,7 @@ class Peering:
         self._rank = sorted([env.datacenter, *env.remote]).index(env.datacenter) % RANKS
         self._clock = self._quiet_bytes = self._written = self.last_sent = 0
         self.homes = Homes(env, shard)
+        self._unconfirmed = {name: UnconfirmedKeys(copy.log) for name in env.remote}
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
         self._complete: Seen = {}  # it has all writes up to these numbers, because no entry before the next one is sent
@@ -144,7 +147,7 @@ class Peering:
         that the other datacenters learn what they may forget."""
         self._clock = (max(self._env.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
         self._copy.missing.note(entry)
-        writes = [one[4] for one in entry.operations if one[5] in (FROM_REMOTE, FROM_REMOTE_VALUE) or not one[4]]
+        writes = [one[WRITES] for one in entry.operations if one[SOURCE] in MERGED or not one[WRITES]]
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[COMMAND]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
         self._env.has_update |= has_moved
@@ -247,6 +250,12 @@ class Peering:
         """A client in another datacenter waits for that entry. Returns Replies.after for it."""
         self.ship()
         return (self.origin, self._copy.log.number_of(seq)) if self.origin else ()
+
+    def unconfirmed(self, datacenter: str, keys: Sequence[bytes]) -> bytes:
+        """Answer an UNCONFIRMED request."""
+        confirmed = [one.confirmed for one in self.shippers if one.remote.datacenter == datacenter]
+        seq = self._unconfirmed[datacenter].last_write(keys, min(confirmed)) if confirmed else 0
+        return pack((self._positions.origin, self._copy.log.number_of(seq))) if seq else b""
 
     def on_replies(self, sender: str, shard: str, message: Replies) -> None:
         for shipper in self.shippers:

@@ -4,21 +4,37 @@
     a write at DC_EACH_SAFE_QUORUM             client can read it here; the first datacenter orders these
     any request while this shard has no data   its only replica is away, or it is still being filled
 
-Invariant: after writes have failed over, this node sends the shard's leader no request until it has merged them.
+Invariants:
+- after writes have failed over, this node sends the shard's leader no request until it has merged them;
+- a key may be written both here and at a home, as by DEL and XADD. A write then leaves only after the home has this
+  datacenter's earlier writes of its keys, and behind the other forwarded writes of those keys.
 """
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from dynomite_mp.datastore.interface import ReadParts
-from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AWAIT, MOVED, READ, WRITE, RemoteStatus
+from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.messages import (
+    AT_ANY,
+    AT_EVERY_DATACENTER,
+    AWAIT,
+    MOVED,
+    READ,
+    UNCONFIRMED,
+    WRITE,
+    RemoteStatus,
+)
 from dynomite_mp.replication.datacenters.homes import STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stream import Pending
+
+POSITION_MARK: Final = b"\x92"  # begins a msgpack pair, and no error
 
 
 class Sender(Protocol):
@@ -30,6 +46,16 @@ class Sender(Protocol):
     @property
     def leader(self) -> str: ...
     def enqueue(self, pending: Pending) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class Outgoing:
+    """A write on its way to a home."""
+
+    pending: Pending
+    keys: Sequence[bytes]
+    home: Sender
+    is_ready: bool = False
 
 
 class Forwarding:
@@ -46,6 +72,7 @@ class Forwarding:
         self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
         self._failed_over_to: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
         self._awaits = 0
+        self._outgoing: dict[bytes, deque[Outgoing]] = {}  # by key
         self.has_failed_over = False
         """The shard's leader may lack writes that another datacenter has taken from this node."""
 
@@ -84,9 +111,52 @@ class Forwarding:
         keys = self._commands.keys_of(pending.payload)
         for one, owns in self._remote:
             if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
-                one.enqueue(pending)
+                if keys and (found is None or found[0] == STREAMS):
+                    self._send_behind_local_writes(Outgoing(pending, list(dict.fromkeys(keys)), one), home)
+                else:
+                    one.enqueue(pending)
                 return
         self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
+
+    def _send_behind_local_writes(self, write: Outgoing, datacenter: str) -> None:
+        """Without a leader that can answer, the write goes at once: the home serves while this shard does not."""
+        for key in write.keys:
+            self._outgoing.setdefault(key, deque()).append(write)
+        env, local = self._env, self._local
+        heard = [one for one in local.shard.members if one in env.peers.routes]
+        if local.leader and all(map(env.peers.is_current, heard)):
+            end_ms, then = env.now_ms + env.limits.timeout_ms / 2, partial(self._on_unconfirmed, write)
+            local.enqueue(Pending(UNCONFIRMED, AT_ANY, 0, (datacenter, write.keys), deadline_ms=end_ms, then=then))
+        else:
+            self._release(write)
+
+    def _on_unconfirmed(self, write: Outgoing, reply: bytes, _after: Sequence[int]) -> None:
+        if reply.startswith(POSITION_MARK):
+            end_ms, then = write.pending.deadline_ms, partial(self._release, write)
+            write.home.enqueue(Pending(AWAIT, AT_ANY, 0, unpack(reply), deadline_ms=end_ms, then=then))
+        else:
+            self._release(write)
+
+    def _release(self, write: Outgoing, error: bytes = b"", _after: Sequence[int] = ()) -> None:
+        """Send each write that is ready, and is the first for all its keys."""
+        if error:
+            self._refuse(write)
+        write.is_ready, due = True, [write]
+        while due:
+            first = due.pop()
+            if first.is_ready and all(key in self._outgoing and self._outgoing[key][0] is first for key in first.keys):
+                if first.pending.askers:
+                    first.home.enqueue(first.pending)
+                for key in first.keys:
+                    self._outgoing[key].popleft()
+                    if self._outgoing[key]:
+                        due.append(self._outgoing[key][0])
+                    else:
+                        del self._outgoing[key]
+
+    def _refuse(self, write: Outgoing) -> None:
+        if write.pending.askers:
+            self._env.host.reply(write.pending.askers.pop(), self._commands.error("no_home"))
 
     def _on_reply(self, pending: Pending, reply: bytes, after: Sequence[int]) -> None:
         def give(*_: object) -> None:
@@ -110,6 +180,9 @@ class Forwarding:
                 self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
 
     def close(self) -> None:
+        while self._outgoing:
+            for write in self._outgoing.popitem()[1]:
+                self._refuse(write)
         while self._moved:
             self._env.host.reply(self._moved.pop().askers[0], self._commands.error("no_home"))
 

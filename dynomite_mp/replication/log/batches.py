@@ -41,6 +41,7 @@ from dynomite_mp.protocol.log.messages import (
     MOVED,
     RECALL,
     REMOTE,
+    UNCONFIRMED,
     VALUES,
     WANT_KEYS,
 )
@@ -203,6 +204,9 @@ class Batches:
         number, kind, payload = request.number, request.kind, request.payload
         if number <= batch.origins.get(origin, 0):
             return  # it was sent twice
+        if kind == UNCONFIRMED:
+            batch.answers.append(Answer(asked, AT_ANY, self._exchange.unconfirmed(*payload) if self._exchange else b""))
+            return
         if kind == RECALL:  # its entry keeps the write from being executed later
             stored = yield from self._stored.find(origin, *payload)
             batch.origins[origin] = max(number, copy.origins.get(origin, 0))

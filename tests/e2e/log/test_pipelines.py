@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.e2e.log.stage import PATIENT, leader_first, log_stage
+from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
 from tests.kit.cluster import many
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp, wait_for
@@ -48,6 +48,21 @@ def test_writes_of_a_stream_keep_their_order_outside_its_home():
                 adding = [("SELECT", number % 2), ("XADD", key, 1, "f", 1), ("INCR", "n"), ("XADD", key, 2, "f", 1)]
                 assert many(client, [*adding, ("EXPIRE", key, 1000), ("PERSIST", key)])[-2:] == [1, 1]
                 assert many(client, [("XADD", key, 3, "f", 1), ("DEL", key), ("EXISTS", key)]) == [b"3-0", 1, 0]
+
+
+@pytest.mark.parametrize("level", ["DC_ONE", "DC_QUORUM"])
+def test_a_forwarded_write_comes_after_the_local_writes_of_its_key(level):
+    with log_stage("2x2", **PATIENT, debug_dc_delay_ms=20) as stage:
+        node = stage.cluster.nodes[-1]
+        with at_level(node, level) as client, at_level(node, "DC_EACH_SAFE_QUORUM") as everywhere:
+            for number in range(10):
+                client.call("INCR", "other")  # while that is on its way, later entries gather
+                assert client.call(*(("DEL", "s") if number % 3 else ("FLUSHDB",))) in (1, b"OK")
+                assert client.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM") == b"OK"
+                assert many(client, [("XADD", "s", at, "f", 1) for at in range(1, 9)])[-2:] == [b"7-0", b"8-0"]
+                client.call("INCR", "other")
+                assert [client.call("SET", "n", 5), everywhere.call("INCR", "n")] == [b"OK", 6]
+        stage.cluster.wait_equal()
 
 
 def test_a_scan_behind_a_write_sees_the_pop_of_a_blocked_client():
