@@ -197,6 +197,7 @@ class Copier:
             dirty_most = self._pager.page_keys if self._copy.has_position else PAGE_KEYS_MOST
             delays_commits = dirty and self._copy.has_position and self._has_asked_page  # so the two take turns
             wants_page = may_scan and at < len(self._passes) and len(dirty) < dirty_most and not delays_commits
+            wants_page = wants_page and FUNCTIONS not in dirty  # a datastore that the keys fill refuses libraries
             if wants_page and not self._passes[at].is_own:  # the source reads it while the last one is applied
                 self._ask((), cursor, self._place)
             elif wants_page and not self._arrived:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final, Generic, TypeVar
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import COMMAND, KEYS, OVERWRITE, Write
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, KIND, MODIFY, OVERWRITE, Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.protocol.log.moves import Pulled
 
@@ -50,6 +50,11 @@ def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], 
         if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
             yield writes[start:at], is_whole
             start, size_bytes = at, 0
+
+
+def may_be_partial(writes: Sequence[Write], refused: Collection[bytes]) -> bool:
+    """Whether a refused value has several commands. The first one may then have removed the old value."""
+    return any(write[KIND] == MODIFY and write[KEYS][0] in refused for write in writes)
 
 
 class Pager(Generic[Answer]):

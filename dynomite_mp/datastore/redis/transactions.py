@@ -20,6 +20,7 @@ from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, St
 from dynomite_mp.datastore.redis.fence import DELETE_OTHER_RECORD, REQUIRE_RECORD, Fence
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
+from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import COMMAND, RESERVED, Write
@@ -32,16 +33,24 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_notes import calls_in
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
+# A script cannot call EVAL, so this one contains the script that ends a value's pieces.
 FORCE: Final = b"""
+local function restore_joined(KEYS, ARGV) %b end
+local function run(first, last)
+  if ARGV[first] == 'EVAL' and ARGV[first + 1] == [=[%b]=] then
+    return restore_joined({ARGV[last - 1]}, {ARGV[last]})
+  end
+  return redis.pcall(unpack(ARGV, first, last))
+end
 redis.call('DEL', KEYS[1])
 local at, replies = 1, {}
 while at <= #ARGV do
   local count = tonumber(ARGV[at])
-  local done, reply = pcall(function() return redis.pcall(unpack(ARGV, at + 1, at + count)) end)
+  local done, reply = pcall(run, at + 1, at + count)
   replies[#replies + 1] = done and reply or (not done and {err = 'ERR too many arguments'})
   at = at + count + 1
 end
-return replies"""
+return replies""" % (RESTORE_JOINED.replace(b"redis.call", b"redis.pcall"), RESTORE_JOINED)
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
 FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=(\d+)")

@@ -39,7 +39,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog,
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in
-from dynomite_mp.replication.pager import in_transactions
+from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -461,8 +461,12 @@ class LocalCopy:
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
         if refused.pop(FUNCTIONS, None) is not None:
             log.error("shard %s: the function libraries cannot be copied: %s", self.name, self.refusal)
-        self.mark_dirty(refused, seq + 1)
-        reloaded = {*keys, ORIGINS, *(key for key in asked if key.startswith(RESERVED))} - {*refused, ALL_KEYS}
+        due = list(refused)
+        if refused and self.has_position and may_be_partial(writes, refused):
+            self.contents = Contents.MIXED
+            due.append(ORIGINS)  # only a reload ends MIXED, and an entry may overwrite the refused keys
+        self.mark_dirty(due, seq + 1)
+        reloaded = {*keys, ORIGINS, *(key for key in asked if key.startswith(RESERVED))} - {*due, ALL_KEYS}
         left = {key: since for key, since in self.dirty.items() if key not in reloaded}
         contents = Contents.EXACT if self.has_position and not left else self.contents
         if self.has_position:  # the record first: an acknowledgement must not be ahead of it

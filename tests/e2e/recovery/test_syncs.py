@@ -165,6 +165,19 @@ def test_a_rack_that_is_filled_gets_the_function_libraries(writes):
         assert stored(victim, "FCALL", "one", 0) == 1 and figures(victim)["log_full_syncs"] == writes
 
 
+def test_a_sync_that_fills_the_datastore_copies_the_function_libraries():
+    with log_stage(**PATIENT) as stage:
+        *others, victim = leader_first(stage.cluster)
+        fill(others[0], 100, 60_000)
+        stage.cluster.wait_equal()
+        for node in others:
+            assert stored(node, "FUNCTION", "LOAD", LIBRARY) == b"lib"
+        assert stored(victim, "CONFIG", "SET", "maxmemory", 6 * MEGABYTE) == b"OK"
+        stored(victim, "FLUSHALL", "SYNC")
+        victim.logged("the sync is complete", 60)
+        assert stored(victim, "FUNCTION", "LIST")
+
+
 def test_a_replica_with_room_leads_when_only_the_leaders_datastore_is_full():
     with log_stage(**PATIENT) as stage:
         leader, other, _ = leader_first(stage.cluster)

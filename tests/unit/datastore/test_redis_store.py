@@ -3,12 +3,16 @@
 import pytest
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, StoreOptions
+from dynomite_mp.datastore.redis import store
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import MODIFY, RESERVED, Entry, unpack
+from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.redis.framer import replies_from
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.workers.io.log.files import ShardFiles
 from tests.kit.load.bare_store import BareStore
 from tests.unit.datastore.redis_link import Link
 
@@ -127,6 +131,37 @@ def test_a_page_has_deadlines_that_kvrocks_has_not_counted(replica):
     replica.edit = lambda reply: reply.replace(b"expires=1", b"expires=0").replace(b"\nredis_v", b"\nkvrocks_v")
     replica.run(replica.store.open())
     assert [write[5] for write in replica.run(replica.store.page_values([b"k"], False, 0))] == [2**50]
+
+
+@pytest.fixture
+def pieces(replica, monkeypatch):
+    """A list in the form in which a large one is copied."""
+    monkeypatch.setattr(store, "WHOLE_BYTES_MOST", 0)
+    replica.other.call("RPUSH", "list", "a", "b")
+    return replica.run(replica.store.page_values([b"list"], False, 0))
+
+
+@pytest.fixture
+def copy(replica, tmp_path):
+    made = LocalCopy("shard", replica.store, ShardFiles(tmp_path), 10, False)
+    made.contents = Contents.EXACT
+    return made
+
+
+def test_a_full_datastore_restores_a_value_that_arrives_in_pieces(replica, copy, pieces):
+    replica.other.call("CONFIG", "SET", "maxmemory", 1)
+    assert not replica.run(copy.put(pieces, {}, [b"list"]))
+    assert replica.other.call("LRANGE", "list", 0, -1) == [b"a", b"b"]
+
+
+def test_a_replica_with_a_partly_stored_value_cannot_win_a_clean_election_until_its_next_reload(replica, copy, pieces):
+    replica.other.call("ACL", "SETUSER", "default", "-restore")
+    assert list(replica.run(copy.put(pieces, {}, [b"list"]))) == [b"list"]
+    assert copy.contents is Contents.MIXED
+    assert copy.dirty.keys() - {b"list"}, "a reload follows even if a client overwrites the key"
+    replica.other.call("ACL", "SETUSER", "default", "+restore")
+    replica.run(copy.put(pieces, {}, list(copy.dirty)))
+    assert copy.contents is Contents.EXACT and not copy.dirty
 
 
 def test_a_script_at_a_full_datastore_hides_no_flush(replica):
