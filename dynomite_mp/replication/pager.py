@@ -46,7 +46,7 @@ def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], 
     start = size_bytes = 0
     for at, write in enumerate(writes, 1):
         size_bytes += len(write[COMMAND])
-        is_whole = at == len(writes) or writes[at][0] == OVERWRITE
+        is_whole = at == len(writes) or writes[at][KIND] == OVERWRITE
         if size_bytes >= (PUT_BYTES if is_whole else TRANSACTION_BYTES_MOST) or at == len(writes):
             yield writes[start:at], is_whole
             start, size_bytes = at, 0

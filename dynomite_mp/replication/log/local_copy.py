@@ -452,12 +452,15 @@ class LocalCopy:
         term, seq = self.log.term, self.log.last
         keys = [key for write in writes for key in write[KEYS]] if self.has_position or self.dirty else []
         refused: Dirty = {}
+        is_risky = self.has_position and may_be_partial(writes, set(keys) - {FUNCTIONS})  # a crash would hide a refusal
         for part, is_whole in in_transactions(writes):
             if self.has_position:
                 self.mark_dirty((key for write in part for key in write[KEYS]), seq + 1)
                 self.contents = self.contents if is_whole else Contents.MIXED
             entry = Entry(term, seq, 0, [(0, 0, 0, None, part, 0)])
-            applied = yield from self.datastore.apply([entry], (), self.record(term, seq, (), self.origins), False)
+            stored = Contents.MIXED if is_risky else self.contents
+            record = self._record(term, seq, (), stored, self.dirty, self.origins)
+            applied = yield from self.datastore.apply([entry], (), record, False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
         if refused.pop(FUNCTIONS, None) is not None:
             log.error("shard %s: the function libraries cannot be copied: %s", self.name, self.refusal)

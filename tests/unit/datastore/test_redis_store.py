@@ -12,6 +12,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.redis.framer import replies_from
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.workers.io.log.files import ShardFiles
 from tests.kit.load.bare_store import BareStore
 from tests.unit.datastore.redis_link import Link
@@ -152,6 +153,13 @@ def test_a_full_datastore_restores_a_value_that_arrives_in_pieces(replica, copy,
     replica.other.call("CONFIG", "SET", "maxmemory", 1)
     assert not replica.run(copy.put(pieces, {}, [b"list"]))
     assert replica.other.call("LRANGE", "list", 0, -1) == [b"a", b"b"]
+
+
+def test_a_crash_right_after_a_partly_stored_value_leaves_a_position_that_says_so(replica, copy, pieces, monkeypatch):
+    replica.other.call("ACL", "SETUSER", "default", "-restore")
+    monkeypatch.setattr(replica.store, "save", lambda _record: iter(()))
+    replica.run(copy.put(pieces, {}, [b"list"]))
+    assert record_in(replica.other.call("GET", POSITION)).contents == Contents.MIXED
 
 
 def test_a_replica_with_a_partly_stored_value_cannot_win_a_clean_election_until_its_next_reload(replica, copy, pieces):
