@@ -5,7 +5,9 @@
 
 A source that forbids PSYNC is compared with the cluster again and again, and what it has changed is copied.
 
-Invariant: a source that has restarted never replaces keys of the cluster, which may then have their only copy.
+Invariants:
+- A source that has restarted never replaces keys of the cluster, which may then have their only copy.
+- A source counts as idle only for a period whose writes the import has read.
 """
 
 import contextlib
@@ -53,6 +55,11 @@ class CutOver:
     """Finish when the source has had no write for this long. 0: finish as soon as the import has caught up."""
     on_following: Callable[[], None] = lambda: None
 
+    @property
+    def is_due(self) -> bool:
+        """Whether to finish even if the source is busy."""
+        return self.requested.is_set() or self.idle_s == 0
+
 
 class Importer:
     def __init__(self, endpoint: Endpoint, loader: Loader, cut_over: CutOver) -> None:
@@ -66,6 +73,8 @@ class Importer:
         used = (one.ids for one in self._datastores.values() if not one.has_foreign_keys)
         self._own_ids = self._target.datastore_ids.union(*used)
         self._sources = find_sources(replace(endpoint, check=self._refuse_the_target), self._progress)
+        self._write_counts: list[dict[bytes, bytes] | None] = []
+        self._counts_changed_s = 0.0
 
     def _refuse_the_target(self, connection: Connection) -> None:
         """Refuse a node of the cluster, one of its datastores, and a replica of those."""
@@ -147,6 +156,17 @@ class Importer:
                     checkpoint.reset()
         return None
 
+    def _is_idle(self, changed_s: float, read_s: float) -> bool:
+        """The import has applied all that the sources had at `read_s`, and found the last change at `changed_s`."""
+        if self._cut_over.idle_s is None:
+            return False
+        if self._options.drops_field_expiries:  # the cluster has no expiry that tells an expired field from an HDEL
+            counts = [source.ask(RedisServer.write_counts) for source in self._sources]
+            if None in counts or counts != self._write_counts:
+                self._write_counts, self._counts_changed_s = counts, time.monotonic()
+            changed_s = min(changed_s, self._counts_changed_s)
+        return read_s - changed_s >= self._cut_over.idle_s
+
     # ---- with PSYNC
 
     def _replicate(self, checkpoint: Checkpoint) -> None:
@@ -212,22 +232,20 @@ class Importer:
             for spool in spools:
                 spool.check()
             if not is_last and time.monotonic() >= sampled_s + SAMPLE_S:
-                sampled_s, idle_s = time.monotonic(), self._cut_over.idle_s
-                quiet_s = sampled_s - max(replay.written_s for replay in replays)
-                is_last = self._cut_over.requested.is_set() or (
-                    idle_s is not None and not unreached and quiet_s >= idle_s
-                )
+                sampled_s, is_last = time.monotonic(), self._cut_over.is_due
                 unreached.append((sampled_s, self._offsets()))
             has_worked = [replay.step() for replay in replays]
+            written_s = max(replay.written_s for replay in replays)
             while unreached and all(one.offset >= offset for one, offset in zip(replays, unreached[0][1], strict=True)):
                 unreached.popleft()
+                is_last = is_last or (not unreached and self._is_idle(written_s, sampled_s))
             if is_last and not unreached and not any(replay.awaits_flush for replay in replays):
                 return self._refuse_stale_sources()
             behind = zip(replays, unreached[-1][1], strict=True) if unreached else ()
             self._progress.details = {
                 "lag_bytes": sum(max(offset - replay.offset, 0) for replay, offset in behind),
                 "lag_s": round(time.monotonic() - unreached[0][0], 1) if unreached else 0,
-                "idle_s": round(time.monotonic() - max(replay.written_s for replay in replays), 1),
+                "idle_s": round(time.monotonic() - written_s, 1),
             }
             self._progress.wait(0 if any(has_worked) and unreached else IDLE_S)  # waiting makes batches larger
 
@@ -365,8 +383,7 @@ class Importer:
         self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
         while not is_last:
-            began_s, idle_s = time.monotonic(), self._cut_over.idle_s
-            is_last = self._cut_over.requested.is_set() or (idle_s is not None and began_s - changed_s >= idle_s)
+            began_s, is_last = time.monotonic(), self._cut_over.is_due
             self._target.tally.failed.count, self._target.tally.failed.first = 0, []  # each pass tries them again
             differing, is_confirmed = 0, False
             for source, batch in self._expected("copying", checkpoint.scanned):
@@ -385,6 +402,7 @@ class Importer:
                 source.check_slots()
                 self._target.load_libraries(source.ask(RedisServer.libraries) if self._options.selects_all else ())
             changed_s = time.monotonic() if differing > self._target.tally.failed.count else changed_s
+            is_last = is_last or self._is_idle(changed_s, began_s)
             self._progress.begin("following", unit="writes")
             self._progress.details = {
                 "lag_s": round(time.monotonic() - began_s, 1), "idle_s": round(time.monotonic() - changed_s, 1)

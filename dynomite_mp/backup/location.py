@@ -61,12 +61,20 @@ class Location(Protocol):
     def delete(self, paths: Sequence[str]) -> None: ...
 
 
+def local_path(text: str) -> Path:
+    """Expand a leading `~`, which a shell leaves alone in quotes."""
+    try:
+        return Path(text).expanduser() if text.startswith("~") else Path(text)
+    except RuntimeError:
+        raise BackupError(f"{text} names the home directory of an unknown user", "give the full path") from None
+
+
 def open_location(url: str, part_bytes: int = PART_BYTES) -> Location:
     scheme, is_url, rest = url.partition("://")
     if not url or (not is_url and REMOTE.match(url)):  # as a directory, it would keep backups on this machine
         raise BackupError(f"{url!r} is not a location", "name a directory, such as ./NAME, or s3://BUCKET/PREFIX")
     if not is_url or scheme == "file":
-        return Directory(Path(rest or url))
+        return Directory(local_path(rest or url))
     if scheme != "s3":
         raise BackupError(f"{scheme}:// is not a kind of location", "name a directory, or s3://BUCKET/PREFIX")
     if "#" in rest or "?" in rest:  # the library would drop what follows

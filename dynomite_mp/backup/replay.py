@@ -285,6 +285,7 @@ class Replay:
         sent_ms = self._loader.now_ms()
         replies = self._target.execute(commands) if commands else []
         if replies is None:
+            self.written_s = time.monotonic()  # without replies, no deletion is known to be an expiry
             return set(probes)  # copying them shows their expiries
         unsure_ms, wrong = self._loader.now_ms() + CLOCK_MARGIN_MS, set[Name]()
         ends_ms = {name: math.inf if at is None else _end_ms(replies[at], sent_ms) for name, at in probes.items()}

@@ -16,6 +16,7 @@ from dynomite_mp.datastore.memcached import delayed_flush
 from dynomite_mp.errors import BackupError, Fate
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache import items
+from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
@@ -24,6 +25,8 @@ FETCH_BYTES: Final = 2 << 20
 OLDEST_RDB_VERSION: Final = 9
 CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
 ITEM_KEY_BYTES: Final = 250
+FLUSHES: Final = frozenset({b"flushall", b"flushdb", b"swapdb"})
+REFUSED_WRITES: Final = frozenset({b"swapdb", b"migrate", b"restore-asking"})
 
 Clock = Callable[[], int]
 """Gives the Unix time in ms, for a server that tells only a key's time to live."""
@@ -33,6 +36,12 @@ def is_temporary(error: object) -> bool:
     """Return whether the command may succeed if it is sent again."""
     bits = fate(f"-{error}\r\n".encode())
     return bool(bits & Fate.OPEN) and not bits & Fate.LARGE and not str(error).startswith("NOAUTH")
+
+
+def _may_write(name: bytes) -> bool:
+    """The command table has no access for the commands that a node refuses."""
+    row = command_of(name.split(b"|"))
+    return row is None or row.access not in ("none", "read") or name in REFUSED_WRITES
 
 
 def fetched(fetch: Callable[[list[bytes]], Batch], keys: Iterable[bytes], most: int) -> Iterator[Batch]:
@@ -119,10 +128,17 @@ class RedisServer:
 
     def flush_counts(self) -> dict[bytes, bytes] | None:
         """Return how often each command that empties a database has run, or None if the server does not tell."""
+        return self._call_counts(FLUSHES.__contains__)
+
+    def write_counts(self) -> dict[bytes, bytes] | None:
+        """Return how often each command that may write has run. At a primary, an expiry runs no command."""
+        return self._call_counts(_may_write)
+
+    def _call_counts(self, is_wanted: Callable[[bytes], bool]) -> dict[bytes, bytes] | None:
         (text,) = self.connection.pipeline([("INFO", "commandstats")])
         if not (isinstance(text, bytes) and b"cmdstat_" in text):
             return None
-        return dict(re.findall(rb"cmdstat_(flushall|flushdb|swapdb):calls=([1-9]\d*)", text))
+        return {name: calls for name, calls in re.findall(rb"cmdstat_(\S+):calls=([1-9]\d*)", text) if is_wanted(name)}
 
     def entries_read(self, streams: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes, bytes, bytes], int]:
         """Return `entries-read` by database, key, group and last delivered id. -1 means unknown, as in XGROUP SETID.

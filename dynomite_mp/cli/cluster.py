@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from dynomite_mp.cli.console import confirm, yes_option
+from dynomite_mp.cli.console import LocalDirectory, confirm, yes_option
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from dynomite_mp.local_cluster.node import LocalNode
     from dynomite_mp.metrics.status import NodeStatus
 
-DIRECTORY = click.Path(file_okay=False, path_type=Path)
+DIRECTORY = LocalDirectory()
 UP_COLUMNS = ("node", "clients", "http", "pid")
 STATUS_COLUMNS = ("node", "state", "pid", "processes", "clients", "requests", "address", "note")
 OF_NEW_CLUSTERS = {"hash_tag": "{}", "replicate_empty_tags": "true"}

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
@@ -18,6 +19,20 @@ yes_option = click.option("--yes", "-y", is_flag=True, help="At a terminal, do n
 FILE = click.Path(exists=True, dir_okay=False)
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+
+class LocalDirectory(click.Path):
+    """Expands a leading `~`, which a shell leaves alone in quotes and after `--option=`."""
+
+    def __init__(self) -> None:
+        super().__init__(file_okay=False, path_type=Path)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            path = Path(value).expanduser() if str(value).startswith("~") else value
+        except RuntimeError:
+            self.fail(f"{value} names the home directory of an unknown user", param, ctx)
+        return super().convert(path, param, ctx)
 
 
 def together(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:

@@ -7,7 +7,7 @@ from typing import TextIO
 
 import click
 
-from dynomite_mp.cli.console import fail
+from dynomite_mp.cli.console import LocalDirectory, fail
 from dynomite_mp.config.values import Address
 from dynomite_mp.deploy import hosts as host_list
 from dynomite_mp.enums import ExitCode
@@ -29,7 +29,7 @@ DIRECTORY = click.Path(file_okay=False, path_type=Path)
 @click.option("--sentinel", is_flag=True, help="Open port 26379 for Sentinel clients.")
 @click.option("--cluster-mode", is_flag=True, help="Serve Redis Cluster clients: the setting cluster_mode.")
 @click.option("--add", is_flag=True, help="Write files for further nodes of the cluster whose files are in DIR.")
-@click.option("--directory", type=DIRECTORY, default="cluster", show_default=True, metavar="DIR",
+@click.option("--directory", type=LocalDirectory(), default="cluster", show_default=True, metavar="DIR",
               help="Where to write the files. It must be new or empty, except with --add.")
 @click.option("--secrets-dir", type=DIRECTORY, default="/etc/dynomite-mp", show_default=True, metavar="DIR",
               help="Where the secrets will be on the hosts.")  # fmt: skip

@@ -16,7 +16,7 @@ from dynomite_mp.backup.create import CreateOptions, Creation
 from dynomite_mp.backup.export import export
 from dynomite_mp.backup.importer import CutOver, Importer
 from dynomite_mp.backup.load import Loader, LoadOptions, Outcome, import_file
-from dynomite_mp.backup.location import Directory, open_location
+from dynomite_mp.backup.location import Directory, local_path, open_location
 from dynomite_mp.backup.progress import Problems, time_text
 from dynomite_mp.backup.restore import Backup, refuse_newer_backup, restore
 from dynomite_mp.backup.source import endpoint_of
@@ -178,7 +178,7 @@ def import_command(source: str, **options: Any) -> None:
             with graceful_stop(cut_over.requested, is_following.is_set):
                 outcome = Importer(endpoint, loader, cut_over).run()
         else:
-            outcome = import_file(Path(source), loader)
+            outcome = import_file(local_path(source), loader)
         report(run, outcome, "" if options["verify_only"] else "would import" if options["dry_run"] else "imported")
 
 
@@ -200,7 +200,7 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
     if len(origin) > 2 or (options["at"] and not origin):
         raise click.UsageError("give FILE for the running cluster, or LOCATION [NAME] FILE for a backup and for --at")
     with Run(options) as run, contextlib.ExitStack() as stack:
-        path = Path(file)
+        path = local_path(file)
         if path.exists() and not (options["overwrite"] and path.is_file()):
             raise BackupError(f"{path} exists already", "name a new file, or give --overwrite")
         if catalog.is_part_of_backup(path):

@@ -22,7 +22,7 @@ from dynomite_mp.backup.checkpoint import default_work_dir
 from dynomite_mp.backup.cluster import Access
 from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.progress import Progress
-from dynomite_mp.cli.console import FILE, complain, fail, is_confirmed, load, together
+from dynomite_mp.cli.console import FILE, LocalDirectory, complain, fail, is_confirmed, load, together
 from dynomite_mp.config.credentials import node_files, trusting
 from dynomite_mp.config.values import Address, ClientAuth
 from dynomite_mp.enums import ExitCode
@@ -45,7 +45,7 @@ output_options = together(
     json_option,
 )
 work_dir_option = click.option(
-    "--work-dir", type=click.Path(file_okay=False, path_type=Path), default=default_work_dir,
+    "--work-dir", type=LocalDirectory(), default=default_work_dir,
     help="Directory for checkpoints and temporary files. Default: ~/.local/state/dynomite-mp/transfers.",
 )  # fmt: skip
 server_option = click.option("--server", type=FILE, help="The redis-server or valkey-server that loads the backup.")

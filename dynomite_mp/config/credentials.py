@@ -149,6 +149,28 @@ def check_renewal(old: Credentials, new: Credentials) -> None:
     for before, after in (old.server, new.server), (old.datastore, new.datastore):
         if before and after and before.chain and after.chain not in (b"", before.chain) and not after.is_vouched_for:
             _check_without_ca_file(before, after)
+    if old.server and new.server and old.server.chain != new.server.chain:
+        _check_own_intermediates(new.server)
+
+
+def _check_own_intermediates(files: TlsFiles) -> None:
+    """An intermediate certificate in the CA file hides a wrong one in the chain, but clients may have only the root."""
+    if why := _error_with_roots(files):
+        raise ConfigError(
+            f"{files.expiries[0].setting}: clients that trust only the root CA would refuse this chain ({why})",
+            "append the current intermediate certificates of its issuer to its file",
+        )
+
+
+def _error_with_roots(files: TlsFiles) -> str:
+    """Return why the chain leads neither to a root CA nor to its own last certificate, or ""."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    known = x509.load_pem_x509_certificates(files.ca + files.chain)
+    trusted = b"".join(one.public_bytes(Encoding.PEM) for one in known if one.subject == one.issuer or one is known[-1])
+    why = _handshake_error(files, trusted, is_server=True)
+    return why if why and _handshake_error(files, b"", is_server=True) else ""
 
 
 def _check_authorities(files: TlsFiles) -> None:

@@ -2,11 +2,13 @@
 
 import contextlib
 import gzip
+import time
 from pathlib import Path
 
 import pytest
 
 from dynomite_mp.backup.replay import Replay
+from dynomite_mp.backup.source import Source
 from dynomite_mp.backup.target import RedisTarget
 from dynomite_mp.datastore import managed
 from tests.kit import rdb_values as kit
@@ -208,6 +210,38 @@ def test_keys_that_expire_do_not_keep_an_import_from_ending(source, empty):
     with Command("import", url_of(store), "--until-idle", 1.5, *at(empty)) as importer:
         assert importer.result(120)["ok"]
     assert empty.call("EXISTS", "session:2999") == 1
+
+
+@pytest.mark.parametrize("options", [(), ("--drop-field-expiries",)])
+@pytest.mark.parametrize("rights", [(), ("-psync",)], ids=["psync", "scans"])
+def test_a_slow_import_does_not_take_a_busy_source_for_idle(empty, monkeypatch, rights, options):
+    with kit.server() as store, kit.connect(store) as link:
+        kit.run(link, [("ACL", "SETUSER", "default", *rights), ("HSET", "h", "a", 1, "b", 1, "c", 1, "kept", 1)])
+        fields, owner, name = ["a", "b", "c"], *((Source, "check_slots") if rights else (Replay, "step"))
+        original = getattr(owner, name)
+
+        def write_and_stall(self):
+            result = original(self)
+            if fields:
+                link.call("HDEL", "h", fields.pop())
+                time.sleep(0.3)
+            return result
+
+        monkeypatch.setattr(owner, name, write_and_stall)
+        succeeds("import", url_of(store), "--until-idle", 0.2, *options, *at(empty))
+        assert empty.call("HKEYS", "h") == [b"kept"]
+
+
+@pytest.mark.parametrize("rights", [(), ("-psync",)], ids=["psync", "scans"])
+def test_dropped_field_expiries_do_not_keep_an_import_from_ending(empty, rights):
+    with kit.server(managed.bundled_binary()) as store, kit.connect(store) as link:
+        if isinstance(link.call("HPEXPIRETIME", "none", "FIELDS", 1, "f"), Exception):
+            pytest.skip("the server has no expiring hash fields")
+        kit.run(link, [("ACL", "SETUSER", "default", *rights), *(("HSET", "h", n, 1) for n in range(1, 600))])
+        kit.run(link, [("HPEXPIRE", "h", 300 * n, "FIELDS", 1, n) for n in range(1, 600)])  # for three minutes
+        with Command("import", url_of(store), "--until-idle", 1.5, "--drop-field-expiries", *at(empty)) as importer:
+            assert importer.result(120)["ok"]
+        assert empty.call("HEXISTS", "h", 599) == 1
 
 
 def test_the_log_position_of_the_source_is_not_imported(source, empty, while_following):
