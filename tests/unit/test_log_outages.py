@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from tests.sim.log.mutants import DATACENTER_MUTANTS
-from tests.sim.log.outages import problems_of
+from tests.sim.log.outages import OverlappingOutage, problems_of
 
 SEEDS_AT_ONCE = 4
 MUTANT_SEEDS = 100
@@ -24,6 +24,22 @@ def quiet():
 def test_datacenters_end_equal_and_keep_the_writes_without_a_conflict(first):
     for seed in range(first, first + SEEDS_AT_ONCE):
         assert not (problems := problems_of(seed)), "\n".join([f"seed {seed}", *problems])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(77, id="a source has lost the marks of a published value"),
+        pytest.param(110, id="a value with a skipped write has a copied floor"),
+        pytest.param(144, id="a copied floor reaches a third datacenter"),
+        pytest.param(216, id="a copied floor hides a deletion"),
+        pytest.param(224, id="a catch-up passes over a request for a value"),
+    ],
+)
+def test_writes_survive_overlapping_faults(seed):
+    faults = "lost_logs", "datacenter", "two_datacenters", "restored"
+    assert not (problems := problems_of(seed, faults, 3, OverlappingOutage)), "\n".join(problems)
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ with the latest of those writes is asked for its whole value:
 
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a write builds on a key that is missing here      WANTED as needed, to its sender
+    a copied value may already have a write           WANTED as needed, to its sender
     a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
     WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
     PUBLISHED has lost more to expiry than the key    PUBLISHED in return, as needed by its sender (see lifetime.pyx)
@@ -19,7 +20,7 @@ it would undo a later one, and WANTED follows.
 WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -46,12 +47,12 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
-from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, judge
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, copied_reply, joined
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.datacenters.origins import Sync, place_of
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key, published
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -70,14 +71,15 @@ Merged = tuple[Sequence[Write], bytes, int]
 
 class Arrivals:
     """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
-    places that answer no request."""
+    places that answer no request. `supplied`: see Supplier.last_read."""
 
     def __init__(
-        self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], *, is_filling: bool
-    ) -> None:
-        self._absent, self._missing = absent, copy.missing
+        self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], supplied: int,
+        *, is_filling: bool,
+    ) -> None:  # fmt: skip
+        self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling = is_filling
+        self._is_filling, self._supplied = is_filling, supplied
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_publish: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
@@ -122,6 +124,10 @@ class Arrivals:
             return self._merger.merge(entry, write)
         if marks.contains.get(entry.origin, 0) >= entry.number:
             return []
+        may_have_it = entry.origin in marks.writes and marks.writes[entry.origin].number > entry.number
+        if may_have_it and write[KIND] == MODIFY:  # see Positions.may_have_copied
+            self._want(entry, key, entry.place, True)
+            return []
         self._want(entry, key, entry.place, False)
         unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
         is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.clock for one in unseen)
@@ -129,8 +135,10 @@ class Arrivals:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
         return [] if is_outdated else self._merger.merge(entry, write)
 
-    def take_copied(self, page: Page, marks: Mapping[bytes, Marks]) -> list[Merged]:
-        """Merge a page of a catch-up."""
+    def take_copied(
+        self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
+    ) -> list[Merged]:
+        """Merge a page of a catch-up. `owners`: see Positions."""
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)
@@ -143,9 +151,11 @@ class Arrivals:
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours = self._marks.setdefault(key, Marks())
-            verdict = self._judge(page, key, Marks.unpacked(packed), window)
-            if verdict.asks:
-                self._want(self._sender, key, verdict.asks, True, WHOLE)
+            theirs = Marks.unpacked(packed)
+            others = owners(key) if has_lost_write(page, theirs, self._own) else ()
+            verdict = self._judge(page, key, theirs, window)
+            if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
+                self._want(self._sender, key, asked, True, WHOLE)
             if verdict.publishes:
                 self.to_publish[key] = False, WHOLE
             if verdict.takes:
@@ -163,6 +173,10 @@ class Arrivals:
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
         ours, (asked, _) = self._marks[key], self._missing.keys.get(key, (0, 0))
+        if theirs.supplier and page.mode is Mode.MERGES:
+            # A stale value wins only by a known write. A floor raises a mark's number, but not its clock.
+            merged = {one: self._origins.get(slot(Slot.CLOCK, one), 0) for one in theirs.writes}
+            theirs.limit({one: page.mine.get(one, 0) for one, at in merged.items() if theirs.writes[one].clock <= at})
         own = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
         if not own:
             return judge(page, theirs, ours, window, self._own, self._absent, asked)
@@ -217,7 +231,10 @@ class Arrivals:
         if marks := self._marks.get(key):
             known = joined(seen, {entry.origin: entry.number})
             if marks.unseen(known):  # those writes cannot be repeated on top of it, so a later value must have them
-                self._want(entry, key, entry.place, is_needed and key in self._missing.keys, WHOLE)
+                request = entry.place, is_needed and key in self._missing.keys, WHOLE
+                # Each answer goes to all datacenters, so a request for each value would double their number.
+                if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
+                    self._want(entry, key, *request)
             if marks.unseen(known) or marks.unseen_value(known) > entry.clock:
                 return []
             marks.contains = seen

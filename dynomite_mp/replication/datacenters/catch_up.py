@@ -35,6 +35,7 @@ from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFe
 from dynomite_mp.replication.copy import FULL, Pass
 from dynomite_mp.replication.datacenters import old_keys, rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -68,6 +69,7 @@ class CatchUp:
         self._copy = copy
         self._positions = positions
         self._shippers = {one.remote.place: one for one in shippers}
+        self.floors = Floors(copy, positions, self._shippers)
         self._round: Round | None = None
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
@@ -270,8 +272,7 @@ class CatchUp:
         mine, theirs = positions.now(place), self._vector_of(shipper, status)
         own = [(last, one) for one, last in mine.items() if is_base(last) and not theirs.get(one)]
         others = [(last, one) for one, last in theirs.items() if is_base(last) and not mine.get(one)]
-        floor = {one: last for one, last in positions.floor(place).items() if one != status.origin}
-        if not own and covers(theirs, floor):
+        if not own and self.floors.may_merge(shipper, {**theirs, status.origin: UNLIMITED}):
             return Mode.MERGES
         return Mode.ADDS if others and (not own or min(own) < min(others)) else None
 
@@ -431,10 +432,12 @@ class CatchUp:
         assert own is not None and own.fetch is not None
         shipper, values = own.sources[0].shipper, own.arrived.pop(own.index)
         place, mode = shipper.remote.place, own.mode
-        if mode is Mode.MERGES and not covers(values.seen, positions.floor(place)):
+        self.floors.note(shipper, values.floor)
+        if mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen):
             self._round = None
             return None
-        mine = positions.now(place)
+        mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.lacking(shipper)
+        values = values._replace(floor=joined(values.floor, unnamed))  # a copied floor may hide a deletion
         if not (own.is_full or own.logged or covers(mine, values.floor)):
             log.warning("shard %s: %s does not know which keys have changed, and sends all", self._name, self.source)
             self._plan(own, is_full=True)
@@ -446,11 +449,15 @@ class CatchUp:
         origin = shipper.status.origin
         origins = {**values.moves, origin: 0, slot(Slot.PAGE, origin): values.clock}
         origins |= {slot(Slot.COPIED, one): last for one, last in values.seen.items() if last > mine.get(one, 0)}
+        origins[slot(Slot.PAGE, origin, 1)] = values.seen[origin]
+        if not own.logged and mode is not Mode.ADDS:
+            origins |= self.floors.stored(shipper)
         if is_first:
             origins[slot(Slot.COPIED)] = self._copy.log.last + 1
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
-        page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins)
+        copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
+        page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         is_last = self._advance(own, values)
         if is_last:
             origins |= self._result(own)

@@ -8,7 +8,10 @@
       only modify it                                       top of it
     otherwise                                            the side with the latest write wins
 
-A shard that takes the positions of a source with a skipped write asks for that write's result too.
+A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
+itself has made that write before it became empty, it asks a third datacenter.
+
+No write is repeated on a value that may already have it, as after the source has lost the marks of a copied value.
 
 After a conflict, the shard sends its result to all datacenters, as after any conflict that no rule settles. That makes
 a third datacenter equal too, which may have merged the same writes one by one.
@@ -20,7 +23,7 @@ from typing import NamedTuple
 
 from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD
 from dynomite_mp.protocol.log.messages import RemoteValues
-from dynomite_mp.replication.datacenters.marks import Marks, Seen, joined
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base, place_of
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
@@ -44,6 +47,8 @@ class Page(NamedTuple):
     """A value without marks has no write that the shard will get again."""
     origins: dict[int, int]
     """What the transaction stores with the page."""
+    copied: Mapping[int, int] = {}
+    """The source's values may have these writes from an unfinished catch-up."""
     is_last: bool = False
     forks: Mapping[int, int] = {}
     """See rollbacks.py."""
@@ -79,8 +84,19 @@ def judge(
     return verdict if verdict.takes or verdict.marks or supplier or has_result else Verdict()
 
 
+def has_lost_write(page: Page, theirs: Marks, own: int) -> bool:
+    """Whether the source waits for the result of a write that this shard has lost with all its keys."""
+    return theirs.supplier == place_of(own) and page.mode is Mode.FILLS
+
+
 def _is_ahead(vector: Seen, other: Seen, place: int) -> bool:
     return any(place_of(origin) == place and last > other.get(origin, 0) for origin, last in vector.items())
+
+
+def _may_have_any(page: Page, window: KeyWindow, items: Sequence[Item]) -> bool:
+    """Whether a whole value may have brought the source one of these writes, which its vector lacks."""
+    is_copied = len(window.unseen(0, joined(page.values.seen, page.copied))) < len(items)
+    return is_copied or any(item.clock < window.unseen_value({}) for item in items)
 
 
 def _compare(
@@ -92,6 +108,7 @@ def _compare(
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
     is_wanted, seen = bool(theirs.request), joined(page.values.seen, theirs.contains)
+    may_have_lost_marks = not (theirs.contains or covers(page.mine, floor))
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
     theirs.contains, theirs.request, theirs.supplier = seen, 0, 0
@@ -122,7 +139,8 @@ def _compare(
         kept.contains = seen
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value[0] == own)
         return Verdict(True, kept, publishes=is_wanted or bool(unseen and (value or has_sent)))
-    if not (unnamed or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):
+    is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
+    if not (unnamed or is_doubtful or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):
         overwritten = max((mark.overwritten for mark in unseen), default=0)
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])

@@ -197,7 +197,7 @@ class Peering:
     def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
         """Notice a rollback of which the shard's replicas know nothing."""
         entries = self._copy.log
-        is_ahead = status.origins.get(self._positions.origin, 0) > entries.number_of(entries.last)
+        is_ahead = self._positions.last_held(status.origins) > entries.number_of(entries.last)
         if (is_new or is_ahead) and (fork := self._positions.fork_before(status.origins)) is not None:
             self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
 
@@ -309,6 +309,10 @@ class Peering:
             yield from history.read(page.place, values.seen, may_skip=False)
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
             marks = dict((yield from history.look_up(page.place, values.seen, (row[0] for row in values.rows), floor)))
+        if page.mode is Mode.REPLACES:
+            given_up = self.catch_up.floors.copied(page.place)
+            for own in marks.values():
+                own.writes = {one: mark for one, mark in own.writes.items() if mark.number > given_up.get(one, 0)}
         if page.has_history and (forks := self.catch_up.forks):
             while not self._copy.log.index(self._copy.log.last):
                 yield from self._copy.datastore.pause()
@@ -316,7 +320,7 @@ class Peering:
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
-        return arrivals, page, arrivals.take_copied(page, marks)
+        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners)
 
     # ---- merging
 
@@ -392,7 +396,8 @@ class Peering:
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
-        return Arrivals(self._copy, self.history.window, own, self._env.host, absent, is_filling=is_filling)
+        window, supplied = self.history.window, self._supplier.last_read
+        return Arrivals(self._copy, window, own, self._env.host, absent, supplied, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]

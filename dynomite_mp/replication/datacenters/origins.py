@@ -37,9 +37,10 @@ class Slot(IntEnum):
     NUMBER = 2  # of an origin: the last entry that it has sent
     CLOCK = 3  # that entry's clock, which tells it from one with the same number after a rollback
     RANGE = 4  # of an origin and a place: the position of the keys of that place; without them, 1 if there is any
-    FLOOR = 5  # of an origin: the shard has copied the writes up to here, and does not know their keys
+    FLOOR = 5  # of an origin: the shard has copied the writes up to here, and does not know their keys;
+    # of an origin and a place: see floors.py
     FILL = 6  # odd while the shard has only a part of the keys
-    PAGE = 7  # of an origin: the clock of its last page of a catch-up
+    PAGE = 7  # of an origin: the clock of its last page of a catch-up; of an origin and 1: that page's number
     LEFT = 8  # of an origin: the last of those two clocks, when the shard noticed that the origin had gone
     NOTICE = 9  # the number of the entry of the last such occasion; of an origin: the last one that was heeded
     COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value

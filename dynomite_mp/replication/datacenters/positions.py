@@ -46,13 +46,17 @@ class Positions:
         self.place = RemoteShard(env.datacenter, shard).place
         remote = (RemoteShard(name, one) for name, shards in env.remote.items() for one in shards)
         self.remote = {one.place: one for one in remote if overlaps(shard, one.shard)}
-        self._sharing = {
+        self.sharing = {
             place: {self.place} | {own for own, other in self.remote.items() if overlaps(shard, one.shard, other.shard)}
             for place, one in self.remote.items()
         }
         self._owns = {place: env.host.keys_in(one.shard) for place, one in self.remote.items()}
         self._floor: tuple[object, Seen] = None, {}
         self._first = -1, 0
+
+    def owners(self, key: bytes) -> list[int]:
+        """Return the places of the key in the other datacenters."""
+        return [place for place, owns in self._owns.items() if owns(key)]
 
     # ---- the shard's own origins
 
@@ -86,10 +90,19 @@ class Positions:
         return {origin_of(self.place, self._env.host.nonce(), {}): max(self._env.wall_ms() // 1000, BASE_LEAST)}
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
-        """If another datacenter has merged entries that this log does not have, return the last one that it has."""
+        """If another datacenter has writes of entries that this log lacks, return the last entry that both have."""
         origin = self.origin
-        fork = self._fork_before(theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0))
-        return self._fork_before(theirs.get(origin, 0), 0) if fork is None else fork  # a catch-up gives no clock
+        merged = theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0)
+        paged, clock = theirs.get(slot(Slot.PAGE, origin, 1), 0), theirs.get(slot(Slot.PAGE, origin), 0)
+        is_later = paged and self._clock_at(seq_of(self._copy.log, paged)) > clock  # no entry is later than its page
+        held = self.last_held(theirs), 0  # a third datacenter's page gives no clock
+        forks = (self._fork_before(*one) for one in (merged, (paged, clock if is_later else 0), held))
+        return next((fork for fork in forks if fork is not None), None)
+
+    def last_held(self, theirs: Mapping[int, int]) -> int:
+        """Return the last number of this origin whose writes a shard may have, also from an unfinished catch-up."""
+        origin = self.origin
+        return max(theirs.get(origin, 0), theirs.get(slot(Slot.COPIED, origin), 0))
 
     def _fork_before(self, number: int, clock: int) -> int | None:
         log = self._copy.log
@@ -111,7 +124,7 @@ class Positions:
 
     def shared(self, place: int, origins: Mapping[int, int], holder: int = 0) -> Seen:
         """Return the positions for the keys of that shard. `holder`: they are that shard's, and not this one's."""
-        sharing, source = self._sharing[place], self.place if holder else place
+        sharing, source = self.sharing[place], self.place if holder else place
         found = {one: last for one, last in remote_origins(origins).items() if place_of(one) in sharing}
         if HAS_RANGES not in origins:
             return found
@@ -217,7 +230,7 @@ class Positions:
 
     def restrict(self, place: int, marks: Marks) -> Marks:
         """Drop the marks of origins that have no key of that shard, which never hears of them. A floor adds those."""
-        sharing = self._sharing[place]
+        sharing = self.sharing[place]
         marks.writes = {origin: mark for origin, mark in marks.writes.items() if place_of(origin) in sharing}
         return marks
 
@@ -230,7 +243,7 @@ class Positions:
                 ranges = {
                     own: max(results.get(own, {}).get(origin, 0), origins.get(slot(Slot.RANGE, origin, own), 0))
                     for own in siblings
-                    if place_of(origin) in self._sharing[own]
+                    if place_of(origin) in self.sharing[own]
                 }
                 found[origin] = max(min(ranges.values()), found.get(origin, 0))
                 if ranges[place] > max(found[origin], origins.get(origin, 0)):

@@ -40,6 +40,8 @@ class Supplier:
         self._positions = positions
         self._scans: dict[int, Scan] = {}  # by the receiver's place
         self._uncommitted: deque[tuple[int, str, str, RemoteValues]] = deque()
+        self.last_read = copy.log.number_of(copy.log.last)
+        """A catch-up may take a receiver past the entries up to this number."""
         self.has_named_entry = False
         """A receiver may take the number of an entry that is not sent. A third datacenter would wait for that number,
         so a later entry must be sent."""
@@ -83,6 +85,7 @@ class Supplier:
         seen = positions.now(fetch.place)
         floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
         page = RemoteValues(fetch.scan, scan.index, cursor, seen, floor, clock, moves_in(copy.origins), rows)
+        self.last_read = seen[positions.origin]
         self.has_named_entry |= not scan.index
         scan.cursor, scan.index = cursor, scan.index + 1
         scan.page_keys = next_page_keys(scan.page_keys, writes, PAGE_KEYS_MOST, PAGE_BYTES)

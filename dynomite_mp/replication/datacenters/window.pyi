@@ -30,6 +30,8 @@ class KeyWindow:
     def unseen_value(self, seen: Seen) -> int:
         """The clock of the last whole value if that vector does not have it, and otherwise 0."""
     def has_sent_value(self, own: int) -> bool: ...
+    def unseen_requests(self, own: int, seen: int) -> list[tuple[int, bool, int]]:
+        """Return that origin's requests for the whole value behind that number; see arrivals.wanted."""
     def awaits_value(self, seen: int) -> bool:
         """Whether this shard needs the whole value, and has asked for it behind its entry with that number."""
 

@@ -132,6 +132,14 @@ cdef class KeyWindow:
     def has_sent_value(self, int64_t own):
         return self.value is not None and self.value.origin == own
 
+    def unseen_requests(self, int64_t own, int64_t seen):
+        cdef Item item
+        cdef list found = []
+        for item in self.items:
+            if item.origin == own and item.number > seen and item.write[KIND] == WANTED:
+                found.append(unpack(item.write[EXPECTED])[:3])
+        return found
+
     def awaits_value(self, int64_t seen):
         return self.was_needed and self.wanted > seen
 

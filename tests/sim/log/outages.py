@@ -366,10 +366,9 @@ class Outage:
 
     # ---- a run
 
-    def _round(self):
+    def _begin_faults(self):
+        """Return the name of each, and what ends it."""
         world, rng, ends = self.world, self.rng, []
-        for machine in world.machines.values():
-            self.copies[machine] = [*self.copies.get(machine, ()), (machine.store.snapshot(), machine.files())]
         self.burst(count=10)
         world.run(rng.choice((0.2, 0.6)))
         free = list(world.shards_by_datacenter)
@@ -383,6 +382,13 @@ class Outage:
             ends.append((name, FAULTS[name](self, machine)))
             free = [] if name == "interrupted" else free
             world.run(rng.choice((0.0, 0.05, 0.8)))
+        return ends
+
+    def _round(self):
+        world, rng = self.world, self.rng
+        for machine in world.machines.values():
+            self.copies[machine] = [*self.copies.get(machine, ()), (machine.store.snapshot(), machine.files())]
+        ends = self._begin_faults()
         rng.shuffle(ends)
         for name, end in ends:
             world.run(rng.choice((0.0, 0.05, 0.7, 2.5)))
@@ -405,6 +411,27 @@ class Outage:
         if not self.problems:
             self._judge()
         return self
+
+
+class OverlappingOutage(Outage):
+    """Three datacenters of one machine each. In each round, two or three of them fail with writes on their way."""
+
+    def __init__(self, seed, faults, count=3):
+        super().__init__(seed, faults, count)
+        self.faults, self.events = faults, [f"{self.world.limits}"]
+
+    def new_world(self, seed, shapes, limits):
+        return super().new_world(seed, [(1, 1)] * 3, limits)
+
+    def _begin_faults(self):
+        rng, machines, ends = self.rng, list(self.world.machines.values()), []
+        rng.shuffle(machines)
+        for machine in machines[: rng.choice((2, 2, 3))]:
+            self.burst(count=12)
+            self.world.run(rng.choice((0.1, 0.2, 0.4)))
+            self.note(name := rng.choice(self.faults), machine.member)
+            ends.append((name, FAULTS[name](self, machine)))
+        return ends
 
 
 def _order(choice):

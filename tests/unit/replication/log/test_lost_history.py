@@ -1,0 +1,144 @@
+"""Datacenters that lose their logs or their last writes while others still need them, in the simulator."""
+
+from unittest import mock
+
+import pytest
+
+from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters import catch_up
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.supplier import Supplier
+from dynomite_mp.workers.io.log.report import recovery_rows
+from tests.sim.log.datacenters import datacenters, settled
+from tests.sim.log.runs import FAULTS, partition
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
+
+
+def copy_until(machine, key):
+    with mock.patch.object(catch_up, "PAGES_AHEAD", 1):
+        assert machine.world.run(5, lambda: stored(machine, key))
+
+
+def two_lost_logs():
+    world, third, *sides = datacenters(3)
+    write(third, "SET dc2 old", "SET dc3 old")
+    write(sides[0], "SET dc3 old")
+    settled(world)
+    heals = [isolate(machine) for machine in sides]
+    for machine in sides:
+        write(machine, f"SET {machine.datacenter} new", "SET filler v")
+        machine.kill()
+        machine.disks = {}
+    for heal, machine in zip(heals, sides, strict=True):
+        heal()
+        machine.start()
+        world.run(3)
+    return world, third, *sides
+
+
+def test_requests_for_a_value_do_not_multiply_while_datacenters_wait_for_an_operator():
+    world, *_ = two_lost_logs()
+    before = world.counts["log_merge_conflicts"]
+    world.run(20 * 2 * world.delay_us / 1e6)
+    assert world.counts["log_merge_conflicts"] - before <= 21 * 3  # one for each round trip and datacenter
+
+
+@pytest.mark.parametrize("chosen", [0, 1])
+def test_a_third_datacenter_does_not_choose_between_two_that_have_lost_their_logs(chosen):
+    world, third, *sides = two_lost_logs()
+    assert world.run(15, lambda: all(any(row.gives_up for row in recovery_rows(one.node)) for one in (third, *sides)))
+    assert [stored(machine, machine.datacenter) for machine in sides] == [b"new", b"new"]
+    third.happen(third._life, third.node.decide, Decide(leader=sides[chosen].member))
+    world.run(5)
+    settled(world)
+    assert stored(third, sides[chosen].datacenter) == b"new"
+
+
+@pytest.mark.parametrize("is_same_epoch", [False, True])
+def test_a_rollback_is_noticed_from_the_values_of_an_unfinished_catch_up(is_same_epoch):
+    world, one, other = datacenters(limits=SHORT_LOG)
+    settled(world)
+    heal = isolate(one)
+    keys, disks = one.store.snapshot(), one.files()
+    if is_same_epoch:
+        FAULTS["kill"](world, one)()
+    write(one, "SET a lost", "MSET " + " ".join(f"b{number} v" for number in range(80)))
+    overflow(one)
+    heal()
+    copy_until(other, "a")
+    one.kill()
+    heal = isolate(one)
+    assert not stored(other, "b9")
+    one.store.keys, one.disks = keys, disks
+    one.start()
+    write(one, *["INCR after"] * 30)
+    heal()
+    world.run(5)
+    settled(world)
+    assert [stored(one, "a"), stored(other, "after")] == [b"lost", b"30"]
+
+
+def test_a_replaced_datacenter_does_not_answer_for_a_rename_that_only_a_third_one_has():
+    world, one, skipping, third = datacenters(3)
+    write(one, "SET {k}new new", "SET k old")
+    settled(world)
+    heal = partition(world, [skipping.member], is_one_way=True)
+    write(skipping, "SET {k}new concurrent")
+    write(one, "RENAME {k}new k")
+    assert world.run(1, lambda: stored(third, "k") == b"new")
+    restart = FAULTS["new_machine"](world, one)
+    world.run(0.2)
+    assert stored(skipping, "k") == b"old"
+    heal()
+    restart()
+    world.run(5)
+    settled(world)
+    assert stored(one, "k") == b"new"
+
+
+def test_a_restored_datacenter_answers_for_a_rename_that_both_others_have_skipped():
+    world, one, *others = datacenters(3)
+    write(one, "SET {k}new new", "SET k old")
+    settled(world)
+    heal = partition(world, [machine.member for machine in others], [one.member], is_one_way=True)
+    for machine in others:
+        write(machine, "SET {k}new concurrent")
+    write(one, "RENAME {k}new k", "SET filler v")
+    keys, disks = one.store.snapshot(), one.files()
+    write(one, "SET lost v")
+    world.run(0.2)
+    one.kill()
+    one.store.keys = keys
+    one.restore(disks)
+    heal()
+    one.start()
+    with mock.patch.object(Shipper, "ship"):  # only a catch-up delivers their requests
+        assert world.run(5, lambda: stored(one, "lost"))
+    world.run(5)
+    settled(world)
+    assert [stored(one, "k"), stored(one, "lost")] == [b"new", b"v"]
+
+
+@pytest.mark.parametrize("arrives_first", ["page", "entry"])
+def test_a_write_is_not_repeated_on_a_copied_value_whose_marks_are_lost(arrives_first, monkeypatch):
+    world, one, other = datacenters()
+    settled(world)
+    keys, disks = other.store.snapshot(), other.files()
+    write(other, "MSET " + " ".join(f"b{number} v" for number in range(80)))
+    world.run(0.2)
+    other.kill()
+    write(one, "INCR a")
+    other.store.keys = keys
+    other.restore(disks)
+    other.start()
+    copy_until(other, "b3")
+    other.kill()
+    other.disks = {}
+    other.start()
+    with monkeypatch.context() as slow:
+        slow.setattr(*((Shipper, "ship") if arrives_first == "page" else (Supplier, "next_job")), lambda *_: None)
+        assert not world.run(3, lambda: b"2" in (stored(one, "a"), stored(other, "a")))
+    world.run(3)
+    settled(world)
+    assert [stored(one, "a"), stored(other, "b9")] == [b"1", b"v"]
