@@ -1,9 +1,10 @@
 """memcached as a replica's datastore: see datastore.interface.Datastore.
 
-Every memcached evicts, so a missing item is a miss and no fault. A follower therefore checks only two things:
+Every memcached evicts, so a missing item is a miss and no fault. A follower therefore checks only three things:
 
     memcached fails to store an item          the follower deletes the old item, so that it serves no outdated value
     a new expiry finds no item                the key is dirty; the item may have expired before the entry arrived
+    memcached executes an expiry late         the key is dirty; memcached counts the seconds from the execution
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -155,6 +156,7 @@ class MemcacheStore:
         now_ms, ahead_s = self._clock_ms(), self._transactions.ahead_s
         commands = [text_of(relative_request(write[COMMAND], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
+        is_late = self._clock_ms() - now_ms > 1000 * CLOCK_NOISE_S
         failed = []
         for at, (seq, write) in enumerate(writes):
             reply = replies[at]
@@ -162,6 +164,9 @@ class MemcacheStore:
                 failed.append(text_of(deletion(write[KEYS][0])))
             elif write[EXPECTED] == HIT and reply.startswith(MISSES):
                 applied.dirty.setdefault(write[KEYS][0], seq)
+            elif is_late and relative_request(write[COMMAND], now_ms) != write[COMMAND]:
+                applied.dirty.setdefault(write[KEYS][0], seq)
+                applied.refusal = f"memcached took more than {CLOCK_NOISE_S} s to set its expiry time"
         if failed:
             yield from self._transactions.write(failed, None, is_last=is_last)
 

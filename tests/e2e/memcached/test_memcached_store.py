@@ -353,3 +353,21 @@ def test_a_page_of_named_keys_is_bounded_by_the_size_of_their_items(connect):
     replica = connect("-m", "256")
     keys = [b"no such key", *store_large_items(replica)]
     assert replica.run(replica.store.fitting(keys, 8 << 20)) == 10
+
+
+@pytest.mark.parametrize(("delay_ms", "dirty"), [(0, set()), (30_000, {b"set", b"touched"})])
+def test_a_follower_reloads_the_items_whose_deadlines_memcached_has_set_late(connect, monkeypatch, delay_ms, dirty):
+    leader, readings_ms = connect(), [now_ms()]
+    _, entry = leader.execute(
+        b"set set 0 60 1\r\n1", b"set lasting 0 0 1\r\n1", b"set touched 0 0 1\r\n1", b"touch touched 60"
+    )
+    monkeypatch.setitem(globals(), "now_ms", lambda: readings_ms[-1])
+    follower = connect()
+    reply = follower.client.reply
+
+    def late_reply():
+        readings_ms.append(readings_ms[0] + delay_ms)
+        return reply()
+
+    monkeypatch.setattr(follower.client, "reply", late_reply)
+    assert set(follower.apply(entry).dirty) == dirty
