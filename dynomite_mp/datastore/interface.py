@@ -4,7 +4,7 @@ Each replica has one connection to its datastore, with one exchange in flight at
 yields exchanges and is sent their replies, so neither the log nor a store's module touches a socket.
 """
 
-from collections.abc import Callable, Collection, Generator, Iterable, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dynomite_mp.datastore.work import Applied, Executed, Work
@@ -80,6 +80,10 @@ class DatastoreTrouble(StoreError):
 
 class Executor(Protocol):
     """Runs requests for one leader. What it remembers, such as watched keys, ends with that leader's term."""
+
+    @property
+    def unlogged_calls(self) -> Mapping[bytes, Sequence[bytes]]:
+        """For each script or transaction of the last `run`: its changes of a deadline that left no write."""
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
 

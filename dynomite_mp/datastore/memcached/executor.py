@@ -86,6 +86,10 @@ class MemcacheExecutor:
     def forget_old(self, now_ms: int) -> None:
         """Do nothing, because this executor keeps no state between transactions."""
 
+    @property
+    def unlogged_calls(self) -> dict[bytes, Sequence[bytes]]:
+        return {}
+
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
         if not self._keyspace.is_flush_allowed and (command == FLUSH or words_in(command)[1:2] == [DELAYED_FLUSH]):
             return Work(False, (), [], len(command), reply=FLUSH_OFF + b"\r\n")

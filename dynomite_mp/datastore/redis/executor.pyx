@@ -59,6 +59,7 @@ cdef class RedisExecutor:
     cdef object connection, owns, rights, watches, effects, position, values, write, field_deadlines, trials
     cdef dict functions             # the datastore's, when they were last listed
     cdef dict watched               # Watches.by_key
+    cdef readonly dict unlogged_calls
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values, write):
@@ -128,7 +129,7 @@ cdef class RedisExecutor:
         cdef Calls calls
         cdef EntryKeys entry = EntryKeys.__new__(EntryKeys)
         cdef Py_ssize_t at
-        cdef int protocol = 0
+        self.unlogged_calls = {}
         if self.calls_unknown_function(plans):
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
@@ -143,9 +144,7 @@ cdef class RedisExecutor:
         for plan in plans:
             entry.probe(plan.probed)
             self.make_steps(plan, started_ms)
-        for work in works:
-            protocol = max(protocol, work.protocol)
-        replies = yield from self._execute(plans, about_each(b"PTTL", entry.before), record, protocol)
+        replies = yield from self._execute(plans, about_each(b"PTTL", entry.before), record, protocol_of(works))
         entry.ended_ms, at = clock_ms(), entry.before.used
         entry.note_probes(replies)
         for plan in plans:
@@ -163,6 +162,9 @@ cdef class RedisExecutor:
                 self.connection.note_flushes(plan.writes)
             if self.watched and plan.writes.count:
                 self.watches.note_writes(plan.writes)
+        if self.effects.streams.generations:
+            entry.has_unknown |= self.effects.streams.check_duplicates(
+                entry.executed.keys, [plan.writes for plan in plans], entry.ended_ms)
         if entry.has_unknown:
             yield from self._add_values(plans, clock_ms())
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
@@ -341,6 +343,8 @@ cdef class RedisExecutor:
             writes = as_writes(without_keys(writes.listed(), set(strays)))
             if plan.reply[0] != c'-':
                 plan.reply = error_line("stray_key", strays[0])
+        if plan.unlogged:
+            self.unlogged_calls[plan.request] = plan.unlogged
         plan.messages, plan.strays, plan.writes = calls.messages, strays, entry.checked(writes, KIND_OVERWRITE)
         return 0
 
@@ -399,6 +403,14 @@ cdef Strings with_first_errors(Strings replies, dict firsts):
             source = firsts[at] if replies.string(firsts[at]).startswith(b"-") else at
         found.push(replies.slices[source], 0)
     return found
+
+
+cdef int protocol_of(works) except -1:
+    cdef int protocol = 0
+    cdef Work work
+    for work in works:
+        protocol = max(protocol, work.protocol)
+    return protocol
 
 
 cdef list plans_of(works):

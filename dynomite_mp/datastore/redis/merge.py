@@ -40,7 +40,7 @@ MEANINGS: Final = {
     **dict.fromkeys(
         (b"xack", b"xclaim", b"xdel", b"xgroup", b"xreadgroup", b"xsetid", b"xtrim"), Meaning("stream", "repeat")
     ),
-    **dict.fromkeys((b"xackdel", b"xcfgset", b"xdelex", b"xidmprecord"), Meaning("stream", "repeat")),
+    **dict.fromkeys((b"xackdel", b"xcfgset", b"xdelex", b"xidmprecord", b"xnack"), Meaning("stream", "repeat")),
     **dict.fromkeys((b"linsert", b"lset", b"ltrim"), Meaning("list", "other")),
     **dict.fromkeys((b"zremrangebylex", b"zremrangebyrank", b"zremrangebyscore"), Meaning("zset", "other")),
     **dict.fromkeys((b"hexpireat", b"hpexpireat", b"hpersist"), Meaning("hash", "other")),

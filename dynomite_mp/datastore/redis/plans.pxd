@@ -11,6 +11,7 @@ from dynomite_mp.protocol.log.slices cimport Slice, Strings, Writes
 cdef class Plan:
     cdef int database, protocol
     cdef bint is_write, is_overwrite, has_other_keys
+    cdef bytes request              # as the coordinator sent it; None for a run or given writes
     cdef list commands
     cdef Strings keys               # those that it names
     cdef Strings probed             # those whose state before it is needed
@@ -29,6 +30,7 @@ cdef class Plan:
     # The results; see Work. The reply of a run is the list of its replies.
     cdef Writes writes
     cdef object reply, strays, messages, failed
+    cdef list unlogged              # see Executor.unlogged_calls; None if there are none
 
     cdef bint is_transaction(self) except -1
 

@@ -100,7 +100,7 @@ cdef Plan plan_of(bytes command, int protocol, now_ms):
     found = framed_row(bare, len(bare), &scan)
     row, words = None if found == NULL else BY_ID[found.id], words_in(bare)
     plan = new_plan(database, [bare])
-    plan.protocol = protocol
+    plan.request, plan.protocol = command, protocol
     if is_marked and has_reserved_prefix(slice_of(bare)) and has_reserved_key(command):
         plan.commands, plan.reply, plan.protocol = [], error_line("reserved_key"), 0
     elif row is None or row.access != "write":

@@ -6,14 +6,19 @@
     XADD k IDMP p i *    17-0       XADD k 17-0, and XIDMPRECORD k p i 17-0; nothing for a duplicate
 
 The reply of XADD does not say whether it was a duplicate, so the leader remembers its recent ids. A duplicate of an id
-that it does not know fails at the followers, which then reload the stream.
+that it does not know fails at the followers, which then reload the stream. A stream that is deleted and created again
+within a millisecond repeats its ids. So if a known id follows a deletion, the entry carries the whole stream.
 """
 
 import hashlib
+import re
 from collections import OrderedDict
-from typing import Final
+from collections.abc import Iterable, Sequence
+from itertools import chain, pairwise
+from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import COMMAND, MODIFY, Write
+from dynomite_mp.protocol.log.entries import COMMAND, MODIFY, RELOAD, Write
+from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.protocol.redis.blocking import NOTHING, stream_options
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, text_of
@@ -31,6 +36,7 @@ XADD_OPTIONS: Final = {
 REPLACING: Final = frozenset({"xgroup|create", "xgroup|delconsumer", "restore", "rename", "renamenx", "copy"})
 """After one of these, a consumer may have to be created again."""
 COMPLETED: Final = REPLACING | {"xadd", "xreadgroup", "xclaim", "xautoclaim"}
+KEEPS_STREAM: Final = re.compile(rb"$|\*\d+\r\n\$\d+\r\n(X|P?EXPIREAT|PERSIST|EXISTS)", re.IGNORECASE)
 
 
 class StreamState:
@@ -39,7 +45,10 @@ class StreamState:
     def __init__(self, creates_consumers: bool) -> None:
         self._creates_consumers = creates_consumers
         self._known: OrderedDict[tuple[bytes, ...], None] = OrderedDict()  # consumers
-        self._added: OrderedDict[tuple[bytes, ...], None] = OrderedDict()  # entries with IDMP
+        self._added: OrderedDict[tuple[bytes, ...], object] = OrderedDict()  # entries with IDMP, and their generations
+        self._duplicates: dict[bytes, int] = {}  # the streams that got one in this transaction, and their databases
+        self.generations: OrderedDict[bytes, object] = OrderedDict()
+        """An identity for each stream with IDMP. It ends when the stream may have been deleted."""
 
     def complete(
         self, database: int, name: str, words: Words, reply: bytes, writes: list[Write], now_ms: int
@@ -52,17 +61,39 @@ class StreamState:
         elif name == "xreadgroup":
             return [*(_timed(one, now_ms) for one in writes), *self._of_read(database, words, reply, now_ms)]
         else:
-            return [_timed(one, now_ms) for one in writes] or self._consumer(database, *words[1:4])
+            claims = [_timed(one, now_ms) for one in writes] + _of_last_id(database, words)
+            return claims or self._consumer(database, *words[1:4])
         return writes
+
+    def check_duplicates(self, written: Iterable[bytes], operations: Sequence[Writes], now_ms: int) -> bool:
+        """End a transaction. Add a RELOAD for each stream whose duplicate may be new, and return whether it has."""
+        duplicates, self._duplicates = self._duplicates, {}
+        if self.generations.keys().isdisjoint(written) and not any(one.has_keyless for one in operations):
+            return False
+        for _, _, keys, command, _, deadline in chain.from_iterable(operations):
+            if not keys:
+                self.generations.clear()
+            elif 0 < deadline <= now_ms or not KEEPS_STREAM.match(command):
+                for key in keys:
+                    self.generations.pop(key, None)
+        reloads = [_reload(database, key) for key, database in duplicates.items() if key not in self.generations]
+        if reloads:
+            next(filter(len, reversed(operations))).extend(reloads)
+        return bool(reloads)
 
     def _of_added(self, database: int, words: Words, reply: bytes, writes: list[Write]) -> list[Write]:
         at = _after_options(words)
         if not writes or words[at].lower() != b"idmp":
             return writes
         record = *words[at + 1 : at + 3], text_of(reply)
-        if not _is_new(self._added, (named(database, words[1]), *record)):
-            return []
-        return [*writes, _write(database, words[1], b"XIDMPRECORD", words[1], *record)]
+        key = named(database, words[1])
+        known, generation = self._added.get((key, *record)), self.generations.get(key) or object()
+        _remember(self.generations, key, generation)
+        _remember(self._added, (key, *record), generation)
+        if known is None:
+            return [*writes, _write(database, words[1], b"XIDMPRECORD", words[1], *record)]
+        self._duplicates[key] = database
+        return [] if known is generation else [_reload(database, key)]
 
     def _of_read(self, database: int, words: Words, reply: bytes, now_ms: int) -> list[Write]:
         options, (_, *rest) = stream_options(words)
@@ -118,6 +149,16 @@ def _timed(write: Write, now_ms: int) -> Write:
     return *write[:3], request(*words, b"TIME", time_ms if 0 <= time_ms <= now_ms else now_ms), *write[4:]
 
 
+def _of_last_id(database: int, words: Words) -> list[Write]:
+    """LASTID moves the group even if XCLAIM claims nothing. No entry has the id 0-0."""
+    ids = [value for option, value in pairwise(words[5:]) if option.lower() == b"lastid"]
+    return [_write(database, words[1], *words[:4], b"0", b"0-0", b"LASTID", ids[-1])] if ids else []
+
+
+def _reload(database: int, name: bytes) -> Write:
+    return RELOAD, database, (name,), b"", b"", 0
+
+
 def _write(database: int, key: bytes, *words: bytes) -> Write:
     return MODIFY, database, (named(database, key),), request(*words), b"", 0
 
@@ -125,7 +166,11 @@ def _write(database: int, key: bytes, *words: bytes) -> Write:
 def _is_new(recent: OrderedDict[tuple[bytes, ...], None], item: tuple[bytes, ...]) -> bool:
     if item in recent:
         return False
-    recent[item] = None
+    _remember(recent, item, None)
+    return True
+
+
+def _remember(recent: OrderedDict[Any, Any], item: object, value: object) -> None:
+    recent[item] = value
     if len(recent) > REMEMBERED_MOST:
         recent.popitem(last=False)
-    return True

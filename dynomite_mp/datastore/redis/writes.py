@@ -61,7 +61,7 @@ CREATES: Final = frozenset({"setnx", "msetnx", "hsetnx"})
 AS_THEY_ARE: Final = frozenset({"setex", "psetex", "mset", "pfadd", "flushdb", "flushall", "swapdb"})
 """protocol.redis.effects has no rule for these, and they give the same result at an equal datastore."""
 REPEATABLE: Final = frozenset(
-    {b"xackdel", b"xdelex", b"xcfgset", b"xidmprecord", b"delex", b"vrem", b"vsetattr"}
+    {b"xackdel", b"xdelex", b"xcfgset", b"xidmprecord", b"xnack", b"delex", b"vrem", b"vsetattr"}
     | {b"arset", b"armset", b"arinsert", b"arring", b"ardel", b"ardelrange", b"arseek"}
 )
 """The same for commands of Redis 8 with one key. They are not in the table, because a leader of an earlier release
@@ -70,7 +70,7 @@ COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
-DEADLINE_COMMAND: Final = re.compile(rb"\*\d\r\n\$\d\r\n(P?EXPIRE(AT)?|PERSIST)\r\n", re.IGNORECASE)
+DEADLINE_COMMAND: Final = re.compile(rb"\*\d\r\n\$\d\r\n(P?EXPIRE(AT)?|PERSIST|GETEX)\r\n", re.IGNORECASE)
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
 
 
@@ -157,7 +157,7 @@ class Effects:
 
     def __init__(self, owns: Callable[[bytes], bool], creates_consumers: bool) -> None:
         self._owns = owns
-        self._streams = StreamState(creates_consumers)
+        self.streams = StreamState(creates_consumers)
         self.now_ms = 0
         """When the current transaction began."""
         self.mislogged: set[bytes] = set()
@@ -179,7 +179,7 @@ class Effects:
             self.mislogged.update(keys := keys_of(row, words, command, database))
             return [(RELOAD, database, keys, b"", b"", 0)] if row.name == "hsetex" else writes
         if row.name in COMPLETED:
-            return self._streams.complete(database, row.name, words, reply, writes, self.now_ms)
+            return self.streams.complete(database, row.name, words, reply, writes, self.now_ms)
         return writes
 
     def note_call(self, calls: Calls, words: Words, reply: bytes, written: Sequence[bytes], state: int) -> None:

@@ -464,7 +464,8 @@ class Batches:
             operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
         if batch.has_commands:
             unlogged = batch.asked if batch.size_bytes <= UNLOGGED_BYTES_MOST else []
-            self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, unlogged))
+            calls = self._executor.unlogged_calls if unlogged else {}
+            self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, unlogged, calls))
         batch.entry = Entry(
             self._term, seq, self._copy.commit, operations, executed.keys,
             present,  # type: ignore[arg-type]  # it is only encoded

@@ -8,7 +8,7 @@ that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
 from typing import Final, NamedTuple
 
@@ -33,6 +33,8 @@ class Transaction(NamedTuple):
     """Those that its requests name."""
     unlogged: Sequence[Asked]
     """Its requests, because the log has no trace of an EXPIRE that found no key."""
+    calls: Mapping[bytes, Sequence[bytes]]
+    """See Executor.unlogged_calls."""
 
 
 compile_constructors(Transaction)
@@ -59,7 +61,7 @@ class MissedWrites:
             self.known_us = min(self.known_us, max(times) or self.known_us)
             keys = self._transactions.keys() & entry.keys
             for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
-                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, ()))
+                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, (), {}))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
                 replaced = keys.intersection(key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
@@ -130,4 +132,5 @@ def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tup
         for asked in one.unlogged:
             if asked.origin != origin and asked.request.kind == WRITE:
                 payload = asked.request.payload
-                yield from zip([payload] if type(payload) is bytes else payload, repeat(one.started_us))
+                for command in [payload] if type(payload) is bytes else payload:
+                    yield from zip(one.calls.get(command, [command]), repeat(one.started_us))

@@ -297,6 +297,30 @@ def test_a_producers_id_is_known_after_a_failover():
         stage.cluster.wait_equal()
 
 
+def test_newer_stream_commands_reach_the_followers():
+    binary = next((one for one in servers() if differential.knows(one, b"xnack")), None)
+    if binary is None:
+        pytest.skip("it needs Redis 8.8 in DYNOMITE_MP_MORE_SERVERS")
+    with differential.stage_of(binary) as stage:
+        follower = leader_first(stage.cluster)[1]
+        with at_level(follower, "DC_QUORUM") as client:
+            many(client, [("XADD", "s", "1-1", "f", "v"), ("XGROUP", "CREATE", "s", "g", 0)])
+            client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+            assert client.call("XNACK", "s", "g", "FAIL", "IDS", 1, "1-1") == 1
+            wait_for(lambda: b"cmdstat_xnack" in stored(follower, "INFO", "commandstats"), 30)
+            for removal in ("DEL", "a"), ("RENAME", "b", "other"), ("EXPIRE", "c", 0):
+                add = "XADD", removal[1], "IDMP", "p", 1, "*", "f", "v"
+                many(client, [("MULTI",), add, removal, add, ("EXEC",)])
+        stage.cluster.wait_equal()
+
+
+def test_a_claim_of_nothing_moves_the_last_id_everywhere(cluster):
+    leader, follower, _ = leader_first(cluster)
+    assert leader.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM") == b"OK"
+    assert leader.call("XCLAIM", "s", "g", "c", 0, "1-1", "LASTID", "4-1") == []
+    wait_for(lambda: stored(follower, "XINFO", "GROUPS", "s") == stored(leader, "XINFO", "GROUPS", "s"), 30)
+
+
 def test_random_pipelines_get_the_replies_of_one_server():
     assert differential.run(find_store_binary(), 2400, 1)[1] == []
 

@@ -429,6 +429,14 @@ def _pexpireat(keys: Keys, key: bytes, at_ms: bytes) -> bytes:
     return number(1)
 
 
+@command("GETEX")
+def _getex(keys: Keys, key: bytes, unit: bytes, at_ms: bytes) -> bytes:
+    assert unit.upper() == b"PXAT"
+    value = _get(keys, key)
+    _pexpireat(keys, key, at_ms)
+    return value
+
+
 @command("PEXPIRE")
 def _pexpire(keys: Keys, key: bytes, in_ms: bytes) -> bytes:
     return _pexpireat(keys, key, b"%d" % (keys.now_ms + int(in_ms)))

@@ -5,6 +5,7 @@ import pytest
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.messages import AT_MAJORITY
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Scan
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
@@ -15,6 +16,7 @@ CASES = {
     "increments of a new key": (None, ["INCR k", "INCR k"], b"7", False),
     "expiry": ("old", ["PEXPIRE k 100000"], b"5", True),
     "expiry of a new key": (None, ["PEXPIRE k 100000"], b"5", True),
+    "GETEX of a new key": (None, ["GETEX k PX 100000"], b"5", True),
     "both": (None, ["INCR k", "PEXPIRE k 100000", "APPEND k 0"], b"60", True),
     "expiry that is undone": (None, ["PEXPIRE k 100000", "INCR k", "PEXPIRE k 200000", "PERSIST k"], b"6", False),
     "deletion": ("old", ["INCR k", "DEL k", "INCR k"], b"1", False),
@@ -43,6 +45,18 @@ def test_later_writes_are_applied_on_top(old, commands, value, expires, remote):
     settle_all(world)
     assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
     assert (remote_differences if remote else differences)(world) == []
+
+
+def test_an_expiry_in_a_transaction_is_applied_on_top():
+    world = started()
+    leader, _, second, deliver = overtake(world, None, [])
+    calls = [request(b"GET", b"k"), request(b"PEXPIRE", b"k", 100000)]
+    replies = []
+    second.ask(transactions.wrap([b"k"], transactions.PLAIN, calls), [b"k"], True, AT_MAJORITY, Asker(replies.append))
+    assert world.run(1, lambda: replies)
+    deliver()
+    settle_all(world)
+    assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0, differences(world)) == (b"5", True, [])
 
 
 def slow_down(world, sender, target, delay_us):
