@@ -22,13 +22,14 @@ from typing import Final
 
 from dynomite_mp.backup.checkpoint import Checkpoint
 from dynomite_mp.backup.compare import Comparison
-from dynomite_mp.backup.connection import Connection
+from dynomite_mp.backup.connection import Connection, is_error
 from dynomite_mp.backup.identity import Identity
+from dynomite_mp.backup.libraries import library_name
 from dynomite_mp.backup.load import Loader, Outcome, checked_file
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.replay import Replay, VolatileKeys
 from dynomite_mp.backup.replica import HistoryLost, OtherHistory, PsyncRefused
-from dynomite_mp.backup.servers import RedisServer, fetched
+from dynomite_mp.backup.servers import Activity, RedisServer, fetched
 from dynomite_mp.backup.source import Endpoint, Source, find_sources
 from dynomite_mp.backup.spool import Spool
 from dynomite_mp.backup.target import RedisTarget
@@ -103,7 +104,7 @@ class Importer:
 
     def run(self) -> Outcome:
         try:
-            sizes = [source.ask(RedisServer.sizes) for source in self._sources]
+            sizes = [self._sizes(source) for source in self._sources]
             self._loader.check_databases(database for one in sizes for database in one)
             identity = str(self._endpoint.destination.address), *(source.name for source in self._sources)
             self._compare_clocks()
@@ -122,6 +123,9 @@ class Importer:
         finally:
             for source in self._sources:
                 source.server.connection.close()
+
+    def _sizes(self, source: Source) -> dict[int, int]:
+        return source.sizes(self._options.database)
 
     def _compare_clocks(self) -> None:
         """Expiries are copied as times, so a source whose clock is behind would have its keys expire early."""
@@ -207,7 +211,7 @@ class Importer:
     def _check_source_rights(self) -> None:
         """Read a key of each source as Replay does when it copies by value."""
         for source in self._sources:
-            databases = self._options.databases(source.ask(RedisServer.sizes))[:1]
+            databases = sorted(self._sizes(source))[:1]
             groups = [(one, list(itertools.islice(self._keys_of(source, one), 1))) for one in databases]
             clock = self._loader.now_ms
             source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups or [(0, [])], clock=clock))
@@ -290,12 +294,12 @@ class Importer:
 
     def _expected(self, phase: str, present: Callable[[int], Iterator[bytes]] | None) -> Iterator[tuple[Source, Batch]]:
         """Yield the source's keys. Then yield an empty entry for each other key that `present` lists in a database."""
-        sizes = [source.ask(RedisServer.sizes) for source in self._sources]
+        sizes = [self._sizes(source) for source in self._sources]
         self._loader.check_databases(database for one in sizes for database in one)
-        total, most = sum(one[n] for one in sizes for n in self._options.databases(one)), self._progress.batch_keys
+        total, most = sum(sum(one.values()) for one in sizes), self._progress.batch_keys
         self._progress.begin(phase, total)
         for source, databases in zip(self._sources, sizes, strict=True):
-            for database in self._options.databases(databases):
+            for database in sorted(databases):
                 for batch in fetched(
                     functools.partial(self._fetch, source, database), self._keys_of(source, database), most
                 ):
@@ -325,7 +329,7 @@ class Importer:
         """Look for a sample of the source's keys. The cluster may have been flushed during an interruption."""
         comparison = self._comparison()
         for source in self._sources:
-            for database in self._options.databases(source.ask(RedisServer.sizes)):
+            for database in sorted(self._sizes(source)):
                 keys = itertools.islice(self._keys_of(source, database), SAMPLED_KEYS)
                 fetch = functools.partial(self._fetch, source, database)
                 if any(map(comparison.missing, fetched(fetch, keys, self._progress.batch_keys))):
@@ -357,10 +361,24 @@ class Importer:
         told = source.ask(lambda server: server.info("server") | server.info("replication"))
         return told.get("run_id"), told.get("master_replid") if told.get("role") == "slave" else None
 
+    def _refuse_restart(self, source: Source, run_ids: tuple[str | None, str | None]) -> None:
+        if self._run_ids(source) != run_ids:
+            name, again = source.server.connection.name, "--merge" if self._options.merges else "--replace"
+            raise BackupError(f"{name} or its primary has a new run_id", f"{CHECK_THE_SOURCE} {again}")
+
+    def _refuse_early_flush(self, source: Source, size: int, flushes: object) -> None:
+        """The checks, and the user's consent, hold only for the keys that the source had then."""
+        left = sum(self._sizes(source).values())
+        if left < size and (not left if flushes is None else flushes != source.ask(RedisServer.flush_counts)):
+            raise BackupError(
+                f"nothing was changed, because {source.server.connection.name} was flushed during the checks",
+                "check that it has all its keys; then run the command again",
+            )
+
     def _is_flushed(self, source: Source, database: int, flushes: dict[Source, object]) -> bool:
         """Compare with the counts in `flushes`, and update them. Without counts, only an empty database tells."""
         before, flushes[source] = flushes[source], source.ask(RedisServer.flush_counts)
-        return not source.ask(RedisServer.sizes).get(database) if before is None else before != flushes[source]
+        return not source.sizes(database) if before is None else before != flushes[source]
 
     def _copy_changes(self, batch: Batch, differing: Batch, checkpoint: Checkpoint) -> None:
         """Write only what the source has changed. Any other difference may be the write of a client that has moved."""
@@ -376,11 +394,36 @@ class Importer:
         for entry in batch:
             checkpoint.set_digest((entry.database, entry.key), NOT_COPIED if entry.key in doubtful else _digest(entry))
 
+    def _function_flushes(self) -> list[dict[bytes, bytes] | None]:
+        return [source.ask(RedisServer.function_flush_counts) for source in self._sources]
+
+    def _copy_libraries(self, codes: list[bytes], copied: dict[bytes, bytes], flushes: Sequence[object]) -> None:
+        """Write only what the source has changed since `copied`, and update that."""
+        current, failed = {library_name(code): code for code in codes}, self._target.tally.failed
+        gone, before = copied.keys() - current.keys(), failed.count
+        if gone and (not current if None in flushes else flushes != self._function_flushes()):
+            self._loader.check_function_flush()
+        for name in gone:
+            if is_error(reply := self._target.call("FUNCTION", "DELETE", name)) and "not found" not in str(reply):
+                failed.add(f"function library {name[:100]!r}: {reply}")
+            else:
+                del copied[name]
+        changed = {name: code for name, code in current.items() if copied.get(name) != code}
+        self._target.load_libraries(changed.values())
+        copied.update(changed if failed.count == before else dict.fromkeys(changed, b""))
+
     def _copy_by_scans(self, checkpoint: Checkpoint) -> None:
         """This saves no checkpoint: a restarted importer must not overwrite a cluster whose clients have moved."""
         run_ids = {source: self._run_ids(source) for source in self._sources}
         flushes: dict[Source, object] = {source: source.ask(RedisServer.flush_counts) for source in self._sources}
-        self._loader.prepare_cluster(checkpoint, self._scanned(), self._libraries())
+        sizes = {source: sum(self._sizes(source).values()) for source in self._sources}
+        self._loader.check_cluster(self._scanned(), self._libraries())
+        for source in self._sources:
+            self._refuse_restart(source, run_ids[source])
+            self._refuse_early_flush(source, sizes[source], flushes[source])
+        self._loader.prepare_cluster(checkpoint)
+        libraries, function_flushes = dict[bytes, bytes](), self._function_flushes()
+        activity = [source.ask(RedisServer.activity) for source in self._sources]
         comparison, changed_s, is_last = self._comparison(), time.monotonic(), False
         while not is_last:
             began_s, is_last = time.monotonic(), self._cut_over.is_due
@@ -388,20 +431,22 @@ class Importer:
             differing, is_confirmed = 0, False
             for source, batch in self._expected("copying", checkpoint.scanned):
                 entries = [entry for entry, _ in comparison.differing(batch)]
-                if entries and self._run_ids(source) != run_ids[source]:
-                    again = "--merge" if self._options.merges else "--replace"
-                    name = source.server.connection.name
-                    raise BackupError(f"{name} or its primary has a new run_id", f"{CHECK_THE_SOURCE} {again}")
+                if entries:
+                    self._refuse_restart(source, run_ids[source])
                 deletes = not all(entry.dump for entry in entries)
                 if deletes and self._is_flushed(source, batch[0].database, flushes) and not is_confirmed:
                     self._loader.confirm_flush(sum(len(gone) for _, gone in self._extra(checkpoint.scanned)))
                     is_confirmed = True
                 self._copy_changes(batch, entries, checkpoint)
                 differing += len(entries)
+            codes = self._libraries()
+            before, activity = activity, [source.ask(RedisServer.activity) for source in self._sources]
+            if differing > self._target.tally.failed.count or any(map(Activity.has_writes_since, activity, before)):
+                changed_s = time.monotonic()
             for source in self._sources:
                 source.check_slots()
-                self._target.load_libraries(source.ask(RedisServer.libraries) if self._options.selects_all else ())
-            changed_s = time.monotonic() if differing > self._target.tally.failed.count else changed_s
+                self._refuse_restart(source, run_ids[source])  # it may have lost keys that no scan has seen
+            self._copy_libraries(codes, libraries, function_flushes)
             is_last = is_last or self._is_idle(changed_s, began_s)
             self._progress.begin("following", unit="writes")
             self._progress.details = {

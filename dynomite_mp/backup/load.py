@@ -225,6 +225,13 @@ class Loader:
                 )
             self._confirm(f"{step}, because the source was flushed")
 
+    def check_function_flush(self) -> None:
+        if not self.options.replaces:
+            raise BackupError(
+                f"the source ran FUNCTION FLUSH, which would delete the libraries of {self.target.cluster}",
+                "if no client uses the cluster yet, run the command with --replace",
+            )
+
     def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:
         """Return what would be written, and the step that would cost keys of the cluster, or ""."""
         rehearsal, options, existing = Rehearsal(self.target), self.options, 0
@@ -276,11 +283,13 @@ class Loader:
         if step:
             self._confirm(step)
 
-    def prepare_cluster(self, checkpoint: Checkpoint, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
-        """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
+    def check_cluster(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
         if found := self.first_key():
             self.refuse_keys(found)  # clients may have begun to write while the source was read
             self._check_and_confirm(batches, libraries)
+
+    def prepare_cluster(self, checkpoint: Checkpoint) -> None:
+        """Delete the keys that are to be replaced. An earlier transfer cannot resume once its keys are gone."""
         self.has_begun = True
         if self.options.replaces or not (self.options.merges or self.options.pattern):
             checkpoint.discard_others()
@@ -297,7 +306,8 @@ class Loader:
         self.check_databases(number for part in parts for number in part.keys)
         is_resumed = checkpoint.has_begun
         if not is_resumed:
-            self.prepare_cluster(checkpoint, *self._contents(parts))
+            self.check_cluster(*self._contents(parts))
+            self.prepare_cluster(checkpoint)
             checkpoint.save("cluster_name", self.target.cluster.settings["cluster_name"])
             checkpoint.save("has_begun", True)
         elif self.options.replaces or self.options.merges:

@@ -34,7 +34,7 @@ from dynomite_mp.backup.flushes import READ_BYTES, Flushes
 from dynomite_mp.backup.load import Loader
 from dynomite_mp.backup.rdb_file import Batch
 from dynomite_mp.backup.replica import RECONNECT_S
-from dynomite_mp.backup.servers import RedisServer
+from dynomite_mp.backup.servers import DELETES, RedisServer
 from dynomite_mp.backup.source import RECONNECTS, Source, slot_of
 from dynomite_mp.backup.spool import Spool
 from dynomite_mp.backup.target import RedisTarget
@@ -53,8 +53,6 @@ FILTER_BITS: Final = 1 << 26
 IGNORED: Final = frozenset({b"ping", b"replconf", b"multi", b"exec", b"publish", b"spublish", b"script"})
 WITHOUT_KEYS: Final = frozenset({b"flushall", b"flushdb", b"swapdb", b"function"})
 EACH_KEY: Final = {b"del": (b"DEL", 1), b"unlink": (b"UNLINK", 1), b"mset": (b"SET", 2), b"msetnx": (b"SET", 2)}
-DELETES: Final = frozenset({b"del", b"unlink", b"hdel"})
-"""A source also sends these when a key or a field expires."""
 MOVES: Final = frozenset({b"lmove", b"rpoplpush", b"smove", b"rename", b"renamenx"})
 """Commands with two keys that fail visibly if the cluster has expired the first one too early."""
 FAILS_WITH_ZERO: Final = frozenset({b"pexpireat", b"persist", b"smove", b"renamenx", b"setnx", b"hsetnx"})
@@ -360,11 +358,8 @@ class Replay:
             owns = self._source.owns
             self._loader.follow_flush(databases, lambda *key: owns(key[1]) and self._copied.get(key, 0) < end)
         elif options.selects_all:
-            if is_flush and not options.replaces and self._target.libraries():
-                raise BackupError(
-                    f"the source ran FUNCTION FLUSH, which would delete the libraries of {self._target.cluster}",
-                    "if no client uses the cluster yet, run the command with --replace",
-                )
+            if is_flush and self._target.libraries():
+                self._loader.check_function_flush()
             if words[1].lower() in (b"delete", b"flush"):
                 self._target.call(*words)  # the library may be gone already
             self._target.load_libraries(self._source.ask(lambda server: server.libraries()))

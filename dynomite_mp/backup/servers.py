@@ -7,7 +7,7 @@ import itertools
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
@@ -26,6 +26,8 @@ OLDEST_RDB_VERSION: Final = 9
 CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
 ITEM_KEY_BYTES: Final = 250
 FLUSHES: Final = frozenset({b"flushall", b"flushdb", b"swapdb"})
+DELETES: Final = frozenset({b"del", b"unlink", b"hdel"})
+"""A source also sends these when a key or a field expires."""
 REFUSED_WRITES: Final = frozenset({b"swapdb", b"migrate", b"restore-asking"})
 
 Clock = Callable[[], int]
@@ -52,6 +54,18 @@ def fetched(fetch: Callable[[list[bytes]], Batch], keys: Iterable[bytes], most: 
         size_bytes = sum(len(entry.dump) for entry in batch)
         count = max(1, min(most, 4 * count, len(part) * FETCH_BYTES // (size_bytes + 1)))
         yield batch
+
+
+class Activity(NamedTuple):
+    """Counters that show a write even after another one has undone it. A counter that the server hides is None."""
+
+    calls: dict[bytes, bytes] | None
+    """Deletions are left out, because a replica runs them for expiries."""
+    changes: tuple[str, str | None] | None
+    """A call that changes nothing is no write, such as BRPOP of an empty queue."""
+
+    def has_writes_since(self, before: "Activity") -> bool:
+        return self.calls != before.calls and (self.changes is None or self.changes != before.changes)
 
 
 class RedisServer:
@@ -93,6 +107,19 @@ class RedisServer:
         rows = ((name, re.match(r"keys=(\d+)", text)) for name, text in self.info("keyspace").items())
         return {int(name[2:]): int(keys[1]) for name, keys in rows if keys and name[2:].isdigit()}
 
+    def is_node(self) -> bool:
+        (reply,) = self.connection.pipeline([("DYNO", "TOPOLOGY")])
+        return not is_error(reply) or str(reply).startswith("NOPERM")
+
+    def counted_sizes(self, databases: Iterable[int]) -> dict[int, int]:
+        """As `sizes`, but by DBSIZE. A node's INFO can leave out other nodes' keys without an error."""
+        found = {}
+        for database in databases:
+            replies = self.connection.pipeline([("SELECT", database), ("DBSIZE",)])
+            if "out of range" not in str(replies[0]) and (size := self._checked(replies)[1]):
+                found[database] = size
+        return found
+
     def offset(self) -> int:
         """Return how many bytes the replication stream has had."""
         return int(self.info("replication")["master_repl_offset"])
@@ -133,6 +160,14 @@ class RedisServer:
     def write_counts(self) -> dict[bytes, bytes] | None:
         """Return how often each command that may write has run. At a primary, an expiry runs no command."""
         return self._call_counts(_may_write)
+
+    def function_flush_counts(self) -> dict[bytes, bytes] | None:
+        return self._call_counts(lambda name: name == b"function|flush")
+
+    def activity(self) -> Activity:
+        calls, info = self._call_counts(lambda name: _may_write(name) and name not in DELETES), self.info("persistence")
+        changes = info.get("rdb_changes_since_last_save")
+        return Activity(calls, (changes, info.get("rdb_last_save_time")) if changes else None)
 
     def _call_counts(self, is_wanted: Callable[[bytes], bool]) -> dict[bytes, bytes] | None:
         (text,) = self.connection.pipeline([("INFO", "commandstats")])

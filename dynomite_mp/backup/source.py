@@ -19,6 +19,7 @@ from dynomite_mp.node.connections import Destination
 
 SCHEMES: Final = {"redis": False, "valkey": False, "unix": False, "rediss": True, "valkeys": True}  # whether TLS
 SLOTS: Final = 16384
+NODE_DATABASES: Final = range(16)
 RECONNECTS: Final = 60
 NODE_ADDRESS: Final = re.compile(r"(.*):(\d+)(?:@\d+)?(?:,([^,]*).*)?")
 
@@ -72,6 +73,13 @@ class Source:
         for first, _, last in (part.partition("-") for part in slots):
             self._owned[int(first) : int(last or first) + 1] = b"\1" * (int(last or first) + 1 - int(first))
         self.server = RedisServer(endpoint.connect())
+        self._is_node = self.ask(RedisServer.is_node)
+
+    def sizes(self, database: int | None) -> dict[int, int]:
+        """Return the number of keys of this database, or of each one. An empty database is left out."""
+        if self._is_node:
+            return self.ask(lambda server: server.counted_sizes(NODE_DATABASES if database is None else [database]))
+        return {number: size for number, size in self.ask(RedisServer.sizes).items() if database in (None, number)}
 
     def owns(self, key: bytes) -> bool:
         return not is_reserved(key) and (not self.slots or bool(self._owned[slot_of(key)]))
