@@ -24,7 +24,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.transactions import Transactions
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
     HIT,
@@ -141,7 +141,8 @@ class MemcacheExecutor:
         """Run works among which there is no flush."""
         refused: list[tuple[Work, bytes]] = []
         steps = [step for work in works for step in work.plan]
-        replies = iter((yield from self._send(steps, record, clock_ms(), is_last=is_last)))
+        sent_ms = clock_ms()
+        replies = iter((yield from self._send(steps, record, sent_ms, is_last=is_last)))
         now_ms = clock_ms()
         for work in works:
             writes: list[Write] = []
@@ -166,8 +167,18 @@ class MemcacheExecutor:
                     executed.keys.add(write[KEYS][0])
                 writes += made
             work.writes = writes
+        if now_ms - sent_ms > 1000 * CLOCK_NOISE_S:
+            yield from self._correct_deadlines(works, now_ms, is_last=is_last)
         if refused:
             yield from self._offer_items(refused, executed, now_ms)
+
+    def _correct_deadlines(self, works: Sequence[Work], now_ms: int, *, is_last: bool) -> Job[None]:
+        """Repeat the effects of a late transaction. memcached has counted their seconds from the execution."""
+        writes = [write for work in works for write in work.writes if write[COMMAND]]
+        keys = {write[KEYS] for write in writes if relative_request(write[COMMAND], now_ms) != write[COMMAND]}
+        ahead_s = self._transactions.ahead_s
+        if again := [text_of(relative_request(one[COMMAND], now_ms, ahead_s)) for one in writes if one[KEYS] in keys]:
+            yield from self._transactions.write(again, None, is_last=is_last)
 
     def _send(self, steps: Sequence[Step], record: bytes | None, now_ms: int, *, is_last: bool) -> Job[list[bytes]]:
         """Execute the steps with their probes, and return all replies."""

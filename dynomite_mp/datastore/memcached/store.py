@@ -18,7 +18,7 @@ from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
-from dynomite_mp.datastore.memcached.transactions import NO_OP, Transactions
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, KEYS, OVERWRITE, WRITES, Entry, Write
@@ -29,7 +29,6 @@ from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, 
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 MEASURED_MOST: Final = 64
-CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 
 
 class MemcacheStore:

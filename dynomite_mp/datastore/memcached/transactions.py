@@ -29,6 +29,7 @@ from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache.items import item_in, line_of
 
 ITEMS_PER_SHARD: Final = 2
+CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 NO_OP: Final = b"mn\r\n"
 RECORD_SIZES: Final = (1 << 10, 16 << 10, 256 << 10)
 """memcached gives each size class that it meets a page of 1 MiB, so a record of any length would waste dozens."""

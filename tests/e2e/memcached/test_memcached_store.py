@@ -371,3 +371,14 @@ def test_a_follower_reloads_the_items_whose_deadlines_memcached_has_set_late(con
 
     monkeypatch.setattr(follower.client, "reply", late_reply)
     assert set(follower.apply(entry).dirty) == dirty
+
+
+def test_a_leader_corrects_the_deadlines_that_memcached_has_set_late(connect, monkeypatch):
+    leader, readings_ms = connect(), [now_ms()]
+    monkeypatch.setitem(globals(), "now_ms", lambda: readings_ms[-1])
+    reply = leader.client.reply
+    monkeypatch.setattr(leader.client, "reply", lambda: readings_ms.append(readings_ms[0] + 300_000) or reply())
+    leader.execute(b"set a 0 600 1\r\n1", b"add b 0 200 1\r\n1", b"set c 0 200 1\r\n1", b"set c 0 0 1\r\n2")
+    leader.client.sock.sendall(b"mg a t\r\nmg b t\r\nmg c t\r\n")
+    assert 0 < int(reply().removeprefix(b"HD t")) <= 301
+    assert [reply(), reply()] == [b"EN\r\n", b"HD t-1\r\n"]
