@@ -7,6 +7,10 @@
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
 interrupted can start again, with any leader, and merges each entry once.
+
+That origin proves nothing in a copy of the files. The original may have used later numbers, and the leader may have
+forgotten the origin. So a copy takes a new origin, and sends its old entries only if the leader's log can show which
+of them are merged. If only the leader's table of changed keys reaches back, it sends whole values. Else it drops them.
 """
 
 import logging
@@ -46,6 +50,10 @@ WRITE_BYTES: Final = 100  # for the fields of a write beside its command
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
 NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
+DROPS_COPIED: Final = (
+    "shard %s: the copied files have %d entries that were answered without a majority. They are dropped, because the "
+    "leader may have merged them already"
+)
 
 
 class HandOver:
@@ -66,11 +74,19 @@ class HandOver:
         self._fork = fork = copy.log.last if fork is None else fork
         ballot = copy.ballot
         self._source = ballot.unmerged_origin or env.host.nonce()
+        if ballot.unmerged_from:
+            copy.promise(unmerged_origin=self._source)
         self._entries = Stream(env, shard.name, self._source, self._merged)
         self._values = Stream(env, shard.name, env.host.nonce(), self._stored)
         self._entries.set_leader(leader, epoch)
         self._values.set_leader(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
+        term, seq = ballot.copied
+        self._unsure_through = copy.log.common([(term, seq)], seq) if fork + 1 < log_info.first else 0
+        if after < self._unsure_through and fork < known_after:
+            env.host.count("log_incomplete_merges")
+            log.warning(DROPS_COPIED, shard.name, self._unsure_through - after)
+            after = self._unsure_through
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
@@ -153,7 +169,11 @@ class HandOver:
         self._read = page[-1].seq if page else self._read
         for entry in page or ():
             if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
-                self._written |= {key: one[2] for one in operations for write in one[4] for key in write[KEYS]}
+                written = {key: one[2] for one in operations for write in one[4] for key in write[KEYS]}
+                self._written |= written
+                if entry.seq <= self._unsure_through:
+                    self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
+                    continue
                 payload = self._source, operations, entry.present
                 size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[4])
                 fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))

@@ -90,9 +90,9 @@ class LocalCopy:
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
             self._doubt("the machine or its disk has failed" if has_crashed else "its log is damaged")
-        if disk.is_copy:  # the original may have voted since, and may have seen an operator's decision end
+        if disk.is_copy:  # the original may since have voted, handed over entries, and seen a decision end
             self._doubt("its files are copies")
-            self._lower(is_member=False, decision=Decision())
+            self._lower(is_member=False, decision=Decision(), unmerged_origin=0, copied=(self.log.term, self.log.last))
         with suppress(OSError):  # on a full disk, the host tries again before the first job
             self.claim()
 

@@ -73,7 +73,7 @@ class Ballot:
     unmerged_from: int = 0
     """The first entry whose replies did not wait for a majority; 0: none."""
     unmerged_origin: int = 0
-    """The origin under which those entries are handed to a leader."""
+    """The origin under which those entries are handed to a leader; 0: the next hand-over chooses one."""
     base: int = 0
     """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
     decision: Decision = Decision()  # noqa: RUF009  # it is immutable
@@ -92,6 +92,8 @@ class Ballot:
     """`servers` has changed, and the new datastore has not yet had all that the replica has acknowledged."""
     empty_epoch: int = 0
     """Its datastore was empty, and it voted for a candidate without a position in this epoch. 0: never."""
+    copied: Position = START
+    """The log's last entry when its files were found to be copies. The original may have handed over all up to it."""
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
         """Whether the log has begun anew without the keys of this record, so that a sync would delete the last copy."""
