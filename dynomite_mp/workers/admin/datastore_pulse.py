@@ -6,7 +6,7 @@ refuses SCRIPT KILL once the script has written.
 The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
 
 Invariant: the datastore is restarted only while other replicas lead all of its shards. Otherwise it may hold the only
-whole copy, and an operator must decide.
+whole copy. A replica then ends only a script that has not written, and an operator must decide about any other.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class DatastorePulse:
         self._source = source
         self._restart = restart
         self._asked_s: float | None = None  # the time of the first ping that has got no proper reply
-        self._is_in_script = False
+        self._is_in_script = self._kills_script = False
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     def close(self) -> None:
@@ -60,7 +60,9 @@ class DatastorePulse:
         is_stuck = self._is_in_script and waited_s * 1000 > STUCK_TIMEOUTS * context.config.timeout
         if not (is_stuck and context.datastore is not None and context.datastore.managed):
             return
-        if is_led_by_others(self._source.report().replicas, node_id(self._source.view.topology.local)):
+        rows, own_id = self._source.report().replicas, node_id(self._source.view.topology.local)
+        self._kills_script = any(row.address == own_id for row in rows)
+        if is_led_by_others(rows, own_id):
             self._restart(f"it has been stuck in a script for {waited_s:.0f} s, and other replicas lead its shards")
             self._asked_s, self._is_in_script = None, False
 
@@ -92,6 +94,13 @@ class DatastorePulse:
                 self._is_in_script = reply.startswith(BUSY)
                 self._asked_s = self._asked_s if self._is_in_script else None
                 name = name if self._is_in_script else wanted
+                if self._kills_script and self._is_in_script:
+                    kills = (next(self._context.dialect.end_script(is_function)) for is_function in (False, True))
+                    writer.write(b"".join(payload for asked in kills for payload in asked.payloads))
+                    async with asyncio.timeout(RECONNECT_S):
+                        if b"+" in [(await reader.readline())[:1] for _ in range(2)]:
+                            log.warning("a stuck script was ended before it wrote")
+                self._kills_script = False
                 await asyncio.sleep(PING_S)
 
     def _name(self) -> str:

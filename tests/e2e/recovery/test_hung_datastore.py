@@ -1,5 +1,6 @@
 """A datastore that hangs is named by `status` and `health`. One that is stuck in a script may be restarted."""
 
+import contextlib
 import os
 import signal
 from collections.abc import Iterator
@@ -134,6 +135,19 @@ def test_a_replica_that_is_stuck_in_a_script_is_restarted(cluster: Cluster, at: 
     cluster.wait_equal()
     with node.store() as store:
         assert store.call("GET", "k") == b"whole"
+
+
+def test_a_shard_recovers_from_an_endless_read_at_every_replica(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    wait_for(lambda: cluster.nodes[0].call("SET", "k", "whole") == b"OK", 30, "a write")
+    cluster.wait_equal()
+    with contextlib.ExitStack() as stack:
+        for node in cluster.nodes:
+            store = stack.enter_context(node.store())
+            assert store.call("CONFIG", "SET", "lua-time-limit", 100) == b"OK"
+            store.send("EVAL_RO", "while true do end", 0)
+        wait_for(lambda: any("a stuck script was ended" in node.log() for node in cluster.nodes), 60, "a kill")
+        wait_for(lambda: cluster.nodes[0].call("APPEND", "k", "") == 5, 60, "a write")
 
 
 @pytest.mark.parametrize("has_datastore", [True, False], ids=["at its own replica", "at a peer"])
