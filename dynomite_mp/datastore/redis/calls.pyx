@@ -54,7 +54,9 @@ cdef class Calls:
                 continue
             self.replies.push(result, 0)
             note_unlogged(plan, self.database, slice_of(plan.asked[at]), result)
-            if script is None and not add_simple(
+            if result.p[0] == c'-':
+                self.writes.extend(self.effects.of_error(self.database, plan.asked[at], bytes_of(&result)))
+            elif script is None and not add_simple(
                     self.writes, self.database, NULL, slice_of(plan.asked[at]), result, self.entry.started_ms):
                 words = words_in(plan.asked[at])
                 self.effects.note_call(self, words, bytes_of(&result), plan.probed, script_probes.KEYS_KNOWN)
@@ -98,6 +100,9 @@ cdef class Calls:
             kind, *keys = take_value(&note, True, 0)
             if kind == script_probes.FORGET:
                 self.writes.append((MODIFY, 0, (), request_of([b"UNLINK", *keys]), b"", 0))
+                continue
+            if kind == script_probes.PARTIAL and keys:
+                self.writes.extend(self.effects.of_partial(self.database, keys[0]))
                 continue
             keys = [named(self.database, key) for key in keys] if self.database else keys
             if kind == script_probes.WRITTEN:

@@ -317,8 +317,11 @@ cdef class RedisExecutor:
             plan.reply = array_of(replies.listed())
         else:
             plan.reply = reply = replies.string(0)
-            if plan.row is not None and reply[0] != c'-':       # an error changes nothing
-                made = self.effects.writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply)
+            if plan.row is not None:
+                if reply[0] == c'-':
+                    made = self.effects.of_error(plan.database, plan.commands[0], reply)
+                else:
+                    made = self.effects.writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply)
                 plan.writes = entry.checked(as_writes(made), KIND_OVERWRITE)
         return 0
 

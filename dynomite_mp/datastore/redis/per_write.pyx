@@ -245,7 +245,7 @@ cdef bint add_simple(Writes found, int database, const Slice* known, Slice comma
     cdef Slice key
     if form == FORM_OTHER:
         return False
-    if form == FORM_READ or reply.p[0] == c'-':     # an error changes nothing
+    if form == FORM_READ or reply.p[0] == c'-':     # see Effects.of_error
         return True
     if known == NULL or form != FORM_ALWAYS:
         request_scan_reset(&scan)
@@ -322,7 +322,9 @@ cdef class Run:
         for at in range(self.keys.used):
             key = &self.keys.slices[at]
             command, reply = self.steps.slices[key.number], replies.slices[key.number]
-            if reply.p[0] != c'-' and not add_simple(found, 0, key, command, reply, 0):
+            if reply.p[0] == c'-':
+                found.extend(effects.of_error(0, bytes_of(&command), bytes_of(&reply)))
+            elif not add_simple(found, 0, key, command, reply, 0):
                 asked = bytes_of(&command)
                 found.extend(effects.writes_of(0, BY_ID[id_of(&command)], words_in(asked), asked, bytes_of(&reply)))
         return found

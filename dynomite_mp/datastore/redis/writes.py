@@ -182,6 +182,16 @@ class Effects:
             return self.streams.complete(database, row.name, words, reply, writes, self.now_ms)
         return writes
 
+    def of_error(self, database: int, command: bytes, reply: bytes) -> list[Write]:
+        """An error changes nothing, except that a HyperLogLog can turn out to be corrupt halfway through a write."""
+        words = words_in(command) if reply.startswith(b"-INVALIDOBJ") else [b""]
+        return self.of_partial(database, words[1]) if words[0].lower() in (b"pfadd", b"pfmerge") else []
+
+    def of_partial(self, database: int, key: bytes) -> list[Write]:
+        """The datastore neither logs that change nor aborts a WATCH for it. The check puts the key into the entry."""
+        self.mislogged.add(name := named(database, key))
+        return [(EXPECT, database, (name,), request(b"EXISTS", key), b"", 0)]
+
     def note_call(self, calls: Calls, words: Words, reply: bytes, written: Sequence[bytes], state: int) -> None:
         """Take a command of a transaction or script, unless it is one of those that simple_writes knows.
 

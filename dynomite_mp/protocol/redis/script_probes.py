@@ -28,10 +28,12 @@ JOURNAL_MARK: Final = b"\xc1"
 UNKNOWN_KEYS: Final = -1
 """In the journal, in place of a key's database."""
 
+PARTIAL: Final = b"dyno:partial"  # the note of a key that a failed call may have changed
 KEY_COUNTS: Final = {
     **{row.name.encode(): {"1:1:1": 1, "1:2:1": 2, "1:-1:1": -1}.get(row.key_spec) for row in COMMANDS},
     **dict.fromkeys((b"ping", b"echo", b"time", b"publish", b"spublish"), 0),
     **dict.fromkeys((b"copy", b"move"), None),  # they can write to another database
+    **dict.fromkeys((b"pfadd", b"pfmerge"), None),  # they can fail after they have written
 }
 """How many of a command's first arguments are keys; -1: all. None: the wrapper has to look closer."""
 
@@ -51,6 +53,13 @@ local function use(key, is_read)
 end
 local function other(call, ...)
   local name, a = tostring((...)):lower(), {...}
+  if name == 'pfadd' or name == 'pfmerge' then
+    for i = 2, name == 'pfadd' and 2 or #a do if use(a[i]) then return refuse(call) end end
+    local r = real.pcall(...)
+    if type(r) ~= 'table' or not r.err then return r end
+    if r.err:find('INVALIDOBJ') then notes[#notes + 1] = cmsgpack.pack({'%(partial)b', tostring(a[2])}, 0) end
+    return call(...)
+  end
   local is_swap = name == 'swapdb' and (tonumber(a[2]) == 0 or tonumber(a[3]) == 0)
   if is_swap or name == 'flushall' or (name == 'flushdb' and db == 0) then
     if not is_only_shard then return refuse(call, ('%(shared)b'):format(name:upper())) end
@@ -97,6 +106,7 @@ end end
 ) % {
     b"hiding": HIDING, b"probe": PROBE, b"forget": FORGET, b"written": WRITTEN, b"unknown": UNKNOWN_KEYS,
     b"known": KEYS_KNOWN, b"none": NO_KEYS, b"guessed": KEYS_UNKNOWN,
+    b"partial": PARTIAL,
     b"shared": WIRE_ERRORS["script_needs_all_nodes"].text[1:].replace("{name}", "%%s").encode(),
 }  # fmt: skip
 # At the end, because a full datastore refuses APPEND as a script's first write.

@@ -38,6 +38,19 @@ def test_every_replica_has_the_bytes_of_one_redis(servers, name, size):
             wait_for(lambda: {stored(node, *GET) for node in cluster.nodes} == {theirs.call(*GET)}, 10)
 
 
+@pytest.mark.parametrize("way", ["alone", "transaction", "call", "pcall"])
+def test_a_write_that_fails_halfway_reaches_every_replica(servers, way):
+    cluster, bare = servers
+    adding, truncated = ("PFADD", "k", *range(200)), b"HYLL\1" + bytes(11) + b"\x7b\xff"
+    script = [("EVAL", f"return redis.{way}(unpack(ARGV))", 0, *adding)]
+    pipeline = {"alone": [adding], "transaction": [("MULTI",), adding, ("EXEC",)]}.get(way, script)
+    with leader_first(cluster)[1].connect(30) as ours, Resp(bare.host, bare.port) as theirs:
+        for client in (ours, theirs):
+            assert "INVALIDOBJ" in repr(many(client, [("SET", "k", truncated), *pipeline]))
+        assert theirs.call(*GET) != truncated
+        wait_for(lambda: {stored(node, *GET) for node in cluster.nodes} == {theirs.call(*GET)}, 10)
+
+
 def test_a_user_who_may_only_count_can(servers):
     with leader_first(servers[0])[1].connect(30) as client:
         assert client.call("PFADD", "visitors", "a", "b") == 1
