@@ -13,6 +13,8 @@ Replicas evict separately, so a write that fails is logged too:
 - If it finds no item, followers and other datacenters delete theirs. They would keep serving a value that the client
   has tried to change.
 - If an add finds an item, followers that have evicted it get it. The client would miss there for ever, and add in vain.
+- If memcached refuses it, only the loss of the item is logged. A merge would take a whole item for a newer value.
+- If memcached refuses a write that was acknowledged elsewhere, the leader deletes the outdated item, like a follower.
 
 Invariant: an entry's size is bounded, although a request of a few bytes may put a whole item into it.
 """
@@ -140,6 +142,7 @@ class MemcacheExecutor:
     ) -> Job[None]:
         """Run works among which there is no flush."""
         refused: list[tuple[Work, bytes]] = []
+        outdated: dict[bytes, Work] = {}  # the last work that has written each outdated item
         steps = [step for work in works for step in work.plan]
         sent_ms = clock_ms()
         replies = iter((yield from self._send(steps, record, sent_ms, is_last=is_last)))
@@ -154,10 +157,14 @@ class MemcacheExecutor:
                 if not work.is_write:
                     continue
                 if reply.startswith(FAILED):
-                    made = yield from self._after_failure(step, now_ms)
+                    made = yield from self._after_failure(step)
+                    if step.kind is not None and not made:
+                        outdated[step.words[1]] = work
                     missing: Sequence[bytes] = ()
                 else:
                     made, missing = _writes_of(step, reply, probed, now_ms, is_new)
+                    if outdated:
+                        _update_outdated(outdated, work, made)
                 if missing:
                     _note_missing(work, step, missing, executed)
                     made = [*map(miss, missing), *made] if step.kind is None else made
@@ -167,6 +174,11 @@ class MemcacheExecutor:
                     executed.keys.add(write[KEYS][0])
                 writes += made
             work.writes = writes
+        if outdated:
+            yield from self._transactions.write([text_of(deletion(key)) for key in outdated], None, is_last=is_last)
+            for key, work in outdated.items():
+                work.writes = [*work.writes, miss(key)]
+                executed.keys.add(key)
         if now_ms - sent_ms > 1000 * CLOCK_NOISE_S:
             yield from self._correct_deadlines(works, now_ms, is_last=is_last)
         if refused:
@@ -223,15 +235,28 @@ class MemcacheExecutor:
                 taken.append(line_of(b"md", key, b"I"))
         yield from self._transactions.read(taken)
 
-    def _after_failure(self, step: Step, now_ms: int) -> Job[list[Write]]:
-        """Read what is left of the items, because memcached deletes some that it fails to replace."""
+    def _after_failure(self, step: Step) -> Job[list[Write]]:
+        """Return the deletions of a refused command, because memcached deletes some items that it fails to replace.
+
+        An item that exists now has either survived, or was stored by a later command that has its own write.
+        """
         keys = keys_in(step.words)
-        replies = yield from self._transactions.read([peek_line(key) for key in keys])
-        kind = OVERWRITE if step.words[0] in OVERWRITES else MODIFY
+        replies = yield from self._transactions.read([line_of(b"md", key, NO_SUCH_ID) for key in keys])
         return [
-            (kind, 0, (key,), effect_of_probe([b"", key], b"", reply, now_ms) or deletion(key), b"", 0)
+            (OVERWRITE, 0, (key,), deletion(key), b"", 0) if step.words[0] in OVERWRITES else miss(key)
             for key, reply in zip(keys, replies, strict=True)
+            if not reply.startswith(b"EX")
         ]
+
+
+def _update_outdated(outdated: dict[bytes, Work], work: Work, writes: Sequence[Write]) -> None:
+    """A write that builds on an outdated item leaves it outdated. Any other write makes it current."""
+    for write in writes:
+        key = write[KEYS][0]
+        if write[KIND] in (OVERWRITE, CREATE):
+            outdated.pop(key, None)
+        elif key in outdated:
+            outdated[key] = work
 
 
 def _note_missing(work: Work, step: Step, missing: Sequence[bytes], executed: Executed) -> None:

@@ -10,7 +10,7 @@ from dynomite_mp.datastore.interface import DatastoreTrouble, InterruptedRecord,
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
-from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, WRITES, Entry
 from dynomite_mp.protocol.log.slices import Writes, as_strings
 from dynomite_mp.protocol.memcache.client_text import requests_in
 from dynomite_mp.protocol.memcache.items import line_of
@@ -382,3 +382,27 @@ def test_a_leader_corrects_the_deadlines_that_memcached_has_set_late(connect, mo
     leader.client.sock.sendall(b"mg a t\r\nmg b t\r\nmg c t\r\n")
     assert 0 < int(reply().removeprefix(b"HD t")) <= 301
     assert [reply(), reply()] == [b"EN\r\n", b"HD t-1\r\n"]
+
+
+def test_a_refused_write_does_not_log_the_item_that_it_has_left(connect):
+    leader = connect()
+    leader.execute(b"set n 0 0 1\r\n5")
+    replies, entry = leader.execute(b"add n 0 0 1100000\r\n" + bytes(1_100_000), b"incr n 1")
+    assert replies == [b"SERVER_ERROR object too large for cache\r\n", b"6\r\n"]
+    assert [len(operation[WRITES]) for operation in entry.operations] == [0, 1]
+
+
+def test_a_leader_deletes_an_item_whose_merged_increment_is_refused(connect):
+    leader, follower = connect("-M", "-m", "2"), connect()
+    follower.apply(leader.execute(b"set n 0 0 1\r\n9")[1])
+    filling = (leader.client.set(b"%d" % number, b"x") for number in range(100_000))
+    assert any(reply.startswith(b"SERVER_ERROR") for reply in filling)
+    executor = leader.store.executor()
+    works = [
+        executor.prepare_writes([(MODIFY, 0, (b"n",), as_request(b"incr n 1"), b"", 0)]),  # needs a longer item
+        executor.prepare(as_request(b"touch n 100"), 2, now_ms()),
+    ]
+    leader.run(executor.run(works, b"record", now_ms))
+    applied = follower.apply(Entry(1, 2, 0, [(0, 0, 0, None, work.writes, 0) for work in works]))
+    assert not applied.dirty
+    assert leader.client.get([b"n"]) == follower.client.get([b"n"]) == {}
