@@ -101,6 +101,12 @@ class Executor(Protocol):
 
     def forget_old(self, now_ms: int) -> None: ...
 
+    def take_unlogged_reads(self) -> list[bytes]:
+        """Return the keys that requests have used without a write since the last call, if the datastore evicts.
+
+        Plain reads are left out, because their coordinators report them.
+        """
+
 
 class Conflicts(Protocol):
     """What happened to one key on the leader's side while the other side wrote it too."""

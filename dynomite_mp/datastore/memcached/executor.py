@@ -88,6 +88,9 @@ class MemcacheExecutor:
     def forget_old(self, now_ms: int) -> None:
         """Do nothing, because this executor keeps no state between transactions."""
 
+    def take_unlogged_reads(self) -> list[bytes]:
+        return []
+
     @property
     def unlogged_calls(self) -> dict[bytes, Sequence[bytes]]:
         return {}

@@ -38,6 +38,7 @@ from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
 from dynomite_mp.datastore.redis.unknown_effects import with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.function_scripts import functions_in
 from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
@@ -47,6 +48,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 cdef enum:
     NAMED_SCRIPTS_MOST = 100        # in one transaction; Redis 7.4 keeps the last 500 that it has got by EVAL
+    UNLOGGED_READS_MOST = 4096      # a follower touches no more keys at once
 
 cdef object SET_MOVE = re.compile(rb"\*4\r\n\$5\r\nsmove", re.IGNORECASE).match
 cdef object REMOVES_RECORD = re.compile(rb"flushall|flushdb|swapdb|dyno:forget", re.IGNORECASE)
@@ -60,13 +62,18 @@ cdef class RedisExecutor:
     cdef dict functions             # the datastore's, when they were last listed
     cdef dict watched               # Watches.by_key
     cdef readonly dict unlogged_calls
+    cdef dict unlogged_reads        # an ordered set
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values, write):
         self.connection, self.owns, self.rights, self.watches, self.effects = connection, owns, rights, watches, effects
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
         self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
-        self.watched, self.write = watches.by_key, write
+        self.watched, self.write, self.unlogged_reads = watches.by_key, write, {}
+
+    def take_unlogged_reads(self):
+        keys, self.unlogged_reads = list(self.unlogged_reads), {}
+        return keys
 
     def forget_old(self, now_ms):
         self.watches.forget_old(now_ms)
@@ -177,9 +184,30 @@ cdef class RedisExecutor:
             for plan in plans:
                 if plan.watch and plan.how == transactions.WATCH:
                     yield from self.watches.note_sizes(plan.watch, plan.watched, self.field_deadlines)
+        self.note_unlogged_reads(plans, entry)
         for work in works:
             take_results(work)
         return entry.executed
+
+    cdef int note_unlogged_reads(self, list plans, EntryKeys entry) except -1:
+        cdef Plan plan
+        cdef Slice* probe
+        cdef Py_ssize_t at
+        if not self.connection.evicts:
+            return 0
+        cdef list keys = []
+        for at in range(entry.before.used):
+            probe = &entry.before.slices[at]        # its number is the reply of PTTL
+            if probe.number >= -1 and entry.executed.keys.find(probe.p, probe.n) < 0:
+                keys.append(bytes_of(probe))
+        for plan in plans:
+            if plan.request and not (plan.is_write or plan.how):
+                words = words_in(unaddressed(plan.request)[1])
+                if plan.commands and words[0] == b"DYNO:UNIT":      # a READ, such as a GET after WATCH
+                    keys += [named(plan.database, key) for key in words[2:2 + int(words[1])]]
+        for key in keys[:UNLOGGED_READS_MOST - len(self.unlogged_reads)]:
+            self.unlogged_reads[key] = None
+        return 0
 
     def _add_values(self, list plans, now_ms):
         cdef Plan plan

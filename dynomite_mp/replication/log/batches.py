@@ -78,6 +78,7 @@ class Batches:
         self._term = term
         self._clock_ms = env.wall_ms
         self._executor = copy.datastore.executor()
+        self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)

@@ -1,11 +1,11 @@
 """What the parts of one node's log share: its name, its time, its peers, and the messages of the current turn."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS
 from dynomite_mp.protocol.log.framing import frame_of
-from dynomite_mp.protocol.log.messages import Busy, Message, Relay
+from dynomite_mp.protocol.log.messages import Busy, Message, Relay, Touch
 from dynomite_mp.replication.log.bulk import Bulk
 from dynomite_mp.replication.log.pace import STEP_US
 from dynomite_mp.replication.log.peers import Peers
@@ -52,6 +52,11 @@ class Environment:
         self.own: list[tuple[str, Message]] = []
         self.has_update = True
         """A status has changed in a way that others act on, so a heartbeat is sent at once."""
+
+    def send_touch(self, members: Iterable[str], shard: str, keys: Sequence[bytes]) -> None:
+        """Each replica evicts by itself, so it must know of the keys that another one has read."""
+        for member in members if keys else ():
+            self.send(member, shard, Touch(keys))
 
     def monotonic_us(self) -> int:
         return self._monotonic_us()

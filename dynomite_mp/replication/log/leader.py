@@ -405,6 +405,7 @@ class Leader:
             for member, progress in self._followers.items():
                 if progress.next:  # a follower that has lost an Append sees the gap
                     self._send(member, progress, [])
+            self._env.send_touch(self._followers, self._name, self._batches.take_unlogged_reads())
         if self.exchange is not None:
             self.exchange.tick()
         self._answer()

@@ -282,6 +282,34 @@ def test_hot_keys_stay_and_evicted_keys_go_everywhere():
         stage.cluster.wait_equal()
 
 
+def test_all_replicas_count_the_same_commands_as_uses_of_a_key():
+    uses = {
+        "plain": [("GET", "plain")],
+        "queued": [("MULTI",), ("GET", "queued"), ("EXEC",)],
+        "scripted": [("EVAL", "return redis.call('GET', KEYS[1])", 1, "scripted")],
+        "lock": [("SET", "lock", 2, "NX")],
+        "watched": [("WATCH", "watched"), ("GET", "watched"), ("UNWATCH",)],
+    }
+
+    def frequencies(key):
+        return [stored(node, "OBJECT", "FREQ", key) for node in stage.cluster.nodes]
+
+    eviction = {"datastore_maxmemory_bytes": 1 << 30, "datastore_eviction_policy": "allkeys-lfu"}
+    with log_stage(**eviction, **PATIENT) as stage, leader_first(stage.cluster)[1].connect(30) as client:
+        for node in stage.cluster.nodes:
+            assert stored(node, "CONFIG", "SET", "lfu-log-factor", 0, "lfu-decay-time", 0) == b"OK"
+            wait_for(lambda node=node: b"e" in stored(node, "CONFIG", "GET", "notify-keyspace-events")[1], 30)
+        many(client, [("SET", key, 1, "NX") for key in (*uses, "cold")])
+        wait_for(lambda: all(frequencies("cold")), 30)
+        cold = frequencies("cold")
+        many(client, [("TTL", "cold"), ("EXISTS", "cold"), ("TYPE", "cold"), ("OBJECT", "FREQ", "cold")])
+        for key, commands in uses.items():
+            before = frequencies(key)
+            many(client, commands)
+            wait_for(lambda key=key, before=before: all(map(int.__gt__, frequencies(key), before)), 30, key)
+        assert frequencies("cold") == cold
+
+
 def test_a_producers_id_is_known_after_a_failover():
     binary = next((one for one in servers() if differential.knows(one, b"xidmprecord")), None)
     if binary is None:

@@ -68,6 +68,13 @@ cdef int REMOTE_REQUEST_BYTES = cell_index("remote_peer_request_bytes")
 
 # By the levels of membership.route.
 cdef tuple LOG_LEVELS = (AT_ANY, AT_MAJORITY, AT_MAJORITY, AT_EVERY_DATACENTER)
+cdef tuple INSPECTIONS = (
+    b"exists", b"type", b"ttl", b"pttl", b"expiretime", b"pexpiretime", b"object", b"memory", b"dyno:await")
+
+
+cdef inline bint counts_as_use(LogPath log_path, const CommandRow* row) except -1:
+    """Return whether the datastore evicts, and this read protects its keys from that."""
+    return log_path.sample_mask != ~<uint64_t>0 and not (<bytes>row.name).startswith(INSPECTIONS)
 
 
 cdef bint has_own_route(LogPath log_path, SourceConn source, const CommandRow* row, const Place* place, const char* p,
@@ -242,8 +249,8 @@ cdef class LogPath:
         each period, which LRU needs, and of a sample of the rest, which LFU needs."""
         cdef uint32_t digest = 2166136261U, mark
         cdef size_t at
-        if self.sample_mask == ~<uint64_t>0 or request.replicas_tried & (request.replicas_tried - 1):
-            return 0                                # nothing evicts, or this is not the first attempt
+        if request.replicas_tried & (request.replicas_tried - 1):
+            return 0                                # this is not the first attempt
         for at in range(min(n, <size_t>HASHED_BYTES_MOST)):
             digest = (digest ^ <unsigned char>p[at]) * 16777619U
         mark = digest + <uint32_t>(self.path.now_ns >> TOUCH_PERIOD_BITS)
@@ -289,7 +296,8 @@ cdef class LogPath:
                 continue
             self.owners.reads_elsewhere += distance != 0
             request.replicas_tried |= <uint64_t>1 << rack
-            self.note_read(request, p, n)
+            if counts_as_use(self, row):
+                self.note_read(request, p, n)
             taken = self.targets.to_node(request, rack, row, p, n, is_first)
             if taken != DOWN:
                 return taken
@@ -302,7 +310,7 @@ cdef class LogPath:
         if self.service is None:                    # a read that the first io worker has left unanswered
             self.answers.fail(request, E_STATE)
             return REFUSED
-        if not (request.is_write or request.replicas_tried):
+        if not (request.is_write or request.replicas_tried) and counts_as_use(self, row):
             self.note_read(request, p, n)
         asker = self.spare_askers.pop() if self.spare_askers else None
         if asker is None or Py_REFCNT(asker) > 1:   # its holder must never answer another client's request
