@@ -234,7 +234,7 @@ class Loader:
 
     def _rehearse(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> tuple[Tally, str]:
         """Return what would be written, and the step that would cost keys of the cluster, or ""."""
-        rehearsal, options, existing = Rehearsal(self.target), self.options, 0
+        rehearsal, options, existing = Rehearsal(self.target, verifies=self.options.verifies), self.options, 0
         for batch in batches:
             rehearsal.write(without_expired(batch, rehearsal.tally, self.now_ms()))
         rehearsal.load_libraries(libraries if options.selects_all else ())

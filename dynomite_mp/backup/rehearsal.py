@@ -8,40 +8,56 @@ requests that change no key:
     RESTORE of an invalid payload          the user may write that key; the rights are checked before the payload
     the same in every shard                no datastore is full
     a value that has expired already       the datastore takes that kind of value; it is sent under a scratch name
+    DUMP of the first key                  the user may read, if the result is to be verified
     a library that registers no function   its code runs, and no other library has one of its functions
 """
 
 import itertools
 import secrets
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.backup import libraries, values
+from dynomite_mp.backup.cluster import Member
 from dynomite_mp.backup.connection import Words, is_error
 from dynomite_mp.backup.progress import Problems
 from dynomite_mp.backup.rdb_file import Batch, version_of
 from dynomite_mp.backup.target import RedisTarget, Tally, Target
 from dynomite_mp.errors import BackupError, StoreError
+from dynomite_mp.membership.continuum import Continuum
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 PAST_MS: Final = 1_000_000_000_000
-PROBES_PER_NODE: Final = 64
+TRIED_NAMES: Final = 100_000  # a prefix with a whole hash tag never reaches a second shard
 KEY_OVERHEAD_BYTES: Final = 16  # less than any server needs, so that no transfer that fits is refused
 LARGE_BYTES: Final = 1 << 16
 MIB: Final = 1 << 20
 OTHER_USER: Final = "name another user with --user and --password-file"
 
 
+def _owners(members: Sequence[Member], tokens: Sequence[int]) -> list[tuple[Member, ...]]:
+    """Return for each token its owner in every rack."""
+    racks: dict[tuple[str, str], list[Member]] = {}
+    for member in members:
+        racks.setdefault((member.datacenter, member.rack), []).append(member)
+    rings = [(rack, Continuum([member.tokens for member in rack])) for rack in racks.values()]
+    return [tuple(rack[ring.owner(token)] for rack, ring in rings) for token in tokens]
+
+
 class Rehearsal:
     """Raises BackupError if the whole transfer would fail. `tally` counts the keys that would be written, or not."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, *, verifies: bool) -> None:
         self.tally = Tally()
         self._target = target
         self._scratch = f":dynomite-mp:{secrets.token_hex(8)}".encode()
         self._refusals: dict[tuple[int, int, int], str] = {}  # by the type, version and size class of a payload
         self._largest_tried = 0
-        self._size_bytes = 0
+        self._verifies = verifies
+        self._tokens = sorted({token for member in target.cluster.members for token in member.tokens})
+        self._owners = _owners(target.cluster.members, self._tokens)  # of the range that ends at each token
+        self._range_bytes = [0] * len(self._tokens)
         self._undeletable = self._tried_deleting(0, b"")
         self._homed_prefixes = target.cluster.homed_prefixes()
         self._tried_homes = {(0, b"")}
@@ -49,6 +65,8 @@ class Rehearsal:
 
     def write(self, batch: Batch) -> None:
         batch = [entry for entry in batch if entry.dump]
+        if self._verifies and batch and not self.tally.written:
+            self._target.fetch(batch[0].database, [batch[0].key])
         for database, group in itertools.groupby(batch if self._has_key_patterns else (), lambda one: one.database):
             self._check_rights(database, [entry.key for entry in group])
         for entry in batch:
@@ -57,7 +75,8 @@ class Rehearsal:
                 self.tally.failed.add_key(entry.database, entry.key, why)
             else:
                 self.tally.written += 1
-                self._size_bytes += len(entry.key) + len(entry.dump) + KEY_OVERHEAD_BYTES
+                if (index := self._range_of(entry.database, entry.key)) is not None:
+                    self._range_bytes[index] += len(entry.key) + len(entry.dump) + KEY_OVERHEAD_BYTES
 
     def delete(self, database: int, keys: Sequence[bytes]) -> None:
         if "' command" in self._undeletable:
@@ -73,32 +92,42 @@ class Rehearsal:
         if why := next(self._denied([("FUNCTION", "LOAD", "no library")]), ""):
             raise BackupError(f"the cluster refuses function libraries: {why}", OTHER_USER)
         libraries.check(self._target.call, codes)
+        if self._verifies:
+            self._target.libraries()
 
     def check_memory(self) -> None:
-        """Refuse keys that cannot fit into some rack whose datastores all have a limit."""
-        racks: dict[str, list[int]] = {}
+        """Refuse keys that cannot fit into one of their owners. A database or a hash tag has one owner in a rack."""
         for member, datastore in self._target.cluster.datastores().items():
-            racks.setdefault(f"{member.datacenter}/{member.rack}", []).append(datastore.limit_bytes)
-        for rack, limits in racks.items():
-            if all(limits) and sum(limits) < self._size_bytes:
+            size_bytes = sum(itertools.compress(self._range_bytes, (member in owners for owners in self._owners)))
+            if 0 < datastore.limit_bytes < size_bytes:
                 raise BackupError(
-                    f"the keys need at least {self._size_bytes / MIB:.0f} MiB, but the datastores of {rack} have"
-                    f" {sum(limits) / MIB:.0f} MiB",
+                    f"the keys of {member.address} need at least {size_bytes / MIB:.0f} MiB, but its datastore has"
+                    f" {datastore.limit_bytes / MIB:.0f} MiB",
                     "raise datastore_maxmemory_bytes or memcached_memory_bytes, or add nodes",
                 )
 
     def check_room(self) -> None:
         """Refuse a cluster with a shard that is full now. That matters if the transfer deletes nothing first."""
-        probes: list[Words] = [("RESTORE", name, 0, "no payload") for name in self._names_in_all_shards(b"")]
+        probes: list[Words] = [("RESTORE", name, 0, "no payload") for name in self._names_in_all_shards(0, b"")]
         if any(why.startswith("OOM") for why in self._denied([("SELECT", 0), *probes], or_full=True)):
             raise BackupError(
                 "a datastore of the cluster is full, and refuses writes",
                 "delete keys, raise its memory limit, or add nodes",
             )
 
-    def _names_in_all_shards(self, prefix: bytes) -> list[bytes]:
-        count = PROBES_PER_NODE * len(self._target.cluster.neighbours())
-        return [b"%b%b:%d" % (prefix, self._scratch, number) for number in range(count)]
+    def _range_of(self, database: int, key: bytes) -> int | None:
+        token = self._target.token_of(database, key)
+        return None if token is None else bisect_left(self._tokens, token) % len(self._tokens)
+
+    def _names_in_all_shards(self, database: int, prefix: bytes) -> list[bytes]:
+        """The names are random, because FNV and CRC16 map numbered names to a small part of the token ring."""
+        names: dict[int | None, bytes] = {}
+        for _ in range(1 if database else TRIED_NAMES):
+            name = b"%b.dynomite-mp.%b" % (prefix, secrets.token_hex(8).encode())
+            names[self._range_of(database, name)] = name
+            if len(names) == len(self._tokens):
+                break
+        return list(names.values())
 
     def _objection(self, entry: RdbEntry) -> str:
         try:
@@ -128,8 +157,8 @@ class Rehearsal:
             self._tried_deleting(database, prefix)
 
     def _tried_deleting(self, database: int, prefix: bytes) -> str:
-        """Delete enough scratch names to reach every shard. Raise BackupError if one stays unavailable."""
-        return self._tried([RdbEntry(database, name, b"") for name in self._names_in_all_shards(prefix)])
+        """Delete a scratch name in every shard. Raise BackupError if one stays unavailable."""
+        return self._tried([RdbEntry(database, name, b"") for name in self._names_in_all_shards(database, prefix)])
 
     def _tried(self, batch: Batch) -> str:
         """Write entries in the usual way, without counting them. Return the first refusal, or ""."""

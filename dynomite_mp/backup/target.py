@@ -19,13 +19,16 @@ from dynomite_mp.backup.cluster import Cluster, Member, members_of
 from dynomite_mp.backup.connection import Connection, Unavailable, Words, is_error
 from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.key_set import KeySet
+from dynomite_mp.backup.listing import keys_of_ring
+from dynomite_mp.backup.manifest import Ranges
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, packed_string, sealed, version_of
 from dynomite_mp.backup.servers import Memcached, RedisServer, is_temporary, item_line
 from dynomite_mp.errors import BackupError, StoreError
-from dynomite_mp.membership.token import tagged
+from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST
 from dynomite_mp.protocol.redis import patterns
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
@@ -74,10 +77,11 @@ class Target(ABC):
         reports = [one for one in cluster.reports(cluster.neighbours()).values() if isinstance(one, dict)]
         self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
         """Of an argument. Any node of the datacenter may get the writes."""
+        self._has_slots = any(one["has_slots"] for one in (cluster.settings, *reports))
         datastores = cluster.datastores(cluster.neighbours()).values()
         self.most_databases: int = max(self.databases, *(one.databases for one in datastores))
-        has_local_keys = cluster.settings["has_local_tags"] and len(cluster.members) > 1
-        self._local_tag: bytes = cluster.settings["hash_tag"].encode("latin-1") if has_local_keys else b""
+        self._has_local_keys: bool = cluster.settings["has_local_tags"] and len(cluster.members) > 1
+        self._hash_tag: bytes = cluster.settings["hash_tag"].encode("latin-1")
         self._members = itertools.cycle(cluster.neighbours())
         self._member = next(self._members)
         self._connection: Connection | None = None
@@ -113,6 +117,11 @@ class Target(ABC):
 
     @abstractmethod
     def load_libraries(self, codes: Iterable[bytes]) -> None: ...
+
+    def token_of(self, database: int, key: bytes) -> int | None:
+        """Return None for a key with an empty hash tag that stays at the node that was asked."""
+        hashed = tagged(anchor(database) if database else key, self._hash_tag)
+        return None if self._has_local_keys and key and not hashed else hash_key(self.cluster.settings["hash"], hashed)
 
     def size_of(self, entry: RdbEntry) -> int:
         """Return the size to which the datastore's limit for one key applies."""
@@ -195,7 +204,7 @@ class Target(ABC):
         return ""
 
     def _note_if_local(self, entry: RdbEntry) -> None:
-        if self._local_tag and entry.key and not entry.database and not tagged(entry.key, self._local_tag):
+        if self._has_local_keys and self.token_of(entry.database, entry.key) is None:
             self._progress.note(
                 "keys with an empty hash tag are written and deleted at only one node, and clients of the others do not"
                 " see that; a new cluster with replicate_empty_tags replicates them"
@@ -368,16 +377,22 @@ class RedisTarget(Target):
         return self._retrying(attempt)
 
     def keys(self, database: int, pattern: bytes | None) -> Iterator[bytes]:
-        if self.cluster.settings["has_slots"] and not database:  # SCAN covers only the node that is asked
-            for member in (one for one in self.cluster.neighbours() if one.rack == self._member.rack):
-                with self.cluster.open_client(member) as connection:
-                    yield from RedisServer(connection).keys(database, pattern)
+        if self._has_slots and not database:  # SCAN covers only the node that is asked
+            keys_at = functools.partial(self._keys_at, pattern=pattern)
+            yield from keys_of_ring(self.cluster.neighbours(), self._member.rack, keys_at, self._wait_to_retry)
             self._check_topology()
             return
         cursor = b""
         while cursor != b"0":
             cursor, keys = self._retrying(functools.partial(self._page, database, cursor or b"0", pattern))
             yield from keys
+
+    def _keys_at(self, member: Member, ranges: Ranges, pattern: bytes | None) -> Iterator[bytes]:
+        """At a quorum level, a partitioned node refuses to list its keys."""
+        is_wanted = KeysIn(self.cluster.settings["hash"], self._hash_tag, [(first, last) for first, last in ranges])
+        with self.cluster.open_client(member) as connection:
+            connection.call("dyno_config:conn_consistency", self._consistency)
+            yield from filter(is_wanted, RedisServer(connection).keys(0, pattern))
 
     def _page(self, database: int, cursor: bytes, pattern: bytes | None) -> tuple[bytes, list[bytes]]:
         return self._server.page(database, cursor, pattern)

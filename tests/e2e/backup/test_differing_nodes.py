@@ -136,6 +136,6 @@ def test_a_node_whose_admin_port_is_unreachable_is_checked_too(monkeypatch):
         own = f"unix://{far.runtime_dir}/datastore.sock"
         assert "imported into itself" in fails("import", own, "--replace", "--until-idle", 0, *at(near))
         with kit.server() as store, kit.connect(store) as link:
-            kit.run(link, [("SET", n, os.urandom(1 << 16)) for n in range(160)])
+            kit.run(link, [("SET", cluster.key_of(far, str(n)), os.urandom(1 << 16)) for n in range(160)])
             assert "need at least 10 MiB" in fails("import", url_of(store), "--replace", "--dry-run", *at(near))
         assert near.call("MGET", *keys) == [b"1"] * 2

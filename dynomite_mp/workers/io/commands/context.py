@@ -221,7 +221,8 @@ class CommandContext:
         if not self._shard_keys:
             shards = shards_of(self._topology.local_dc)
             index_of = ShardMap(shards).index_of
-            for name in (b"%d" % number for number in range(TRIED_KEYS)):
+            # Long names, because FNV maps all short ones to a small part of the token ring.
+            for name in (b"%d" % number**5 for number in range(TRIED_KEYS)):
                 if (token := token_of(self.config, name)) is not None:
                     self._shard_keys.setdefault(shards[index_of(token)], name)
                 if len(self._shard_keys) == len(shards):
