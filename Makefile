@@ -69,6 +69,12 @@ $(VENV)/.servers: .ci/servers
 	.ci/servers
 	@touch $@
 
+# Debian has no Redis 8. Without micromamba, the tests of its newer commands are skipped.
+$(VENV)/.redis-8: $(VENV)/.venv-made
+	if command -v micromamba >/dev/null; then \
+		micromamba create --quiet --yes --prefix "$(CURDIR)/$(VENV)/redis-8" -c conda-forge 'redis-server=8.8'; touch $@; \
+	else echo "micromamba is not installed, so the tests that need Redis 8 are skipped." >&2; fi
+
 build/.built: $(VENV)/.installed $(NATIVE) setup.py
 	$(PY) setup.py --quiet build_ext --inplace --parallel $(JOBS)
 	@mkdir -p build && touch $@
@@ -111,7 +117,7 @@ TEST_TOOLS := build $(VENV)/.test-installed $(VENV)/.servers
 NOT_E2E = $(wildcard tests/test_*.py tests/unit tests/property tests/sim tests/kit/tests tests/stress tests/accept/test_*.py)
 
 .PHONY: tools
-tools: $(TEST_TOOLS) $(OLDEST_REDIS_PY)/.installed $(VENV)/.lint-installed $(VENV)/.docs-installed ## install all that CI needs
+tools: $(TEST_TOOLS) $(VENV)/.redis-8 $(OLDEST_REDIS_PY)/.installed $(VENV)/.lint-installed $(VENV)/.docs-installed ## install all that CI needs
 	.ci/servers spin gcc chromium mariadbd:mariadb-server
 
 # End-to-end tests wait more than they work, so more of them run at once than there are cores.

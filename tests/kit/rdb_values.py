@@ -2,6 +2,8 @@
 
 import os
 import random
+import sys
+from pathlib import Path
 
 from dynomite_mp.datastore import managed
 from tests.kit.cluster import READ_WHOLE, many
@@ -27,8 +29,9 @@ PACKED = (  # keeps large elements in listpacks and ziplists
 
 
 def servers():
-    """Return the system's server, the bundled Valkey, and those that DYNOMITE_MP_MORE_SERVERS names, like PATH."""
+    """Return the system's server, the bundled Valkey, the Redis 8 of `make tools`, and DYNOMITE_MP_MORE_SERVERS."""
     more = os.environ.get("DYNOMITE_MP_MORE_SERVERS", "").split(os.pathsep)
+    more += map(str, Path(sys.prefix).glob("redis-8/bin/redis-server"))
     return list(dict.fromkeys(filter(None, (find_store_binary(), managed.bundled_binary(), *more))))
 
 

@@ -313,7 +313,7 @@ def test_all_replicas_count_the_same_commands_as_uses_of_a_key():
 def test_a_producers_id_is_known_after_a_failover():
     binary = next((one for one in servers() if differential.knows(one, b"xidmprecord")), None)
     if binary is None:
-        pytest.skip("it needs Redis 8.8 in DYNOMITE_MP_MORE_SERVERS")
+        pytest.skip("it needs Redis 8.8; see `make tools`")
     adds = [("XADD", "s", *once, "*", "f", "v") for once in (("IDMP", "p", 1), ("MAXLEN", "~", 99, "IDMPAUTO", "q"))]
     with differential.stage_of(binary) as stage:
         leader, follower, _ = leader_first(stage.cluster)
@@ -328,7 +328,7 @@ def test_a_producers_id_is_known_after_a_failover():
 def test_newer_stream_commands_reach_the_followers():
     binary = next((one for one in servers() if differential.knows(one, b"xnack")), None)
     if binary is None:
-        pytest.skip("it needs Redis 8.8 in DYNOMITE_MP_MORE_SERVERS")
+        pytest.skip("it needs Redis 8.8; see `make tools`")
     with differential.stage_of(binary) as stage:
         follower = leader_first(stage.cluster)[1]
         with at_level(follower, "DC_QUORUM") as client:
