@@ -6,6 +6,7 @@ import socket
 import ssl
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, Self
+from urllib.parse import SplitResult
 
 import hiredis
 
@@ -23,6 +24,13 @@ Words = tuple[bytes | str | int, ...]
 
 class Unavailable(BackupError):
     """The other side cannot be reached or cannot serve at the moment. Another attempt may succeed."""
+
+
+def port_of(url: SplitResult, default: int) -> int:
+    """Raise ValueError for an empty port or 0, as from an unset variable: the default may be another server's."""
+    if url.netloc.endswith(":") or url.port == 0:
+        raise ValueError("the port is empty or 0")
+    return url.port or default
 
 
 def is_error(reply: object) -> bool:

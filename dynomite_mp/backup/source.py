@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 from urllib.parse import parse_qs, unquote, urlsplit
 
-from dynomite_mp.backup.connection import Connection, Unavailable
+from dynomite_mp.backup.connection import Connection, Unavailable, port_of
 from dynomite_mp.backup.progress import Progress
 from dynomite_mp.backup.rdb_file import Batch, is_reserved
 from dynomite_mp.backup.replica import RECONNECT_S
@@ -46,9 +46,8 @@ def endpoint_of(url: str, password: str | None, make_context: Callable[[], ssl.S
     """No message repeats the URL, which may have a password."""
     try:
         parts = urlsplit(url)
-        address = (
-            Address("", 0, parts.path) if parts.scheme == "unix" else Address(parts.hostname or "", parts.port or 6379)
-        )
+        is_unix = parts.scheme == "unix"
+        address = Address("", 0, parts.path) if is_unix else Address(parts.hostname or "", port_of(parts, 6379))
         if parts.scheme not in SCHEMES or not (address.host or address.path):
             raise ValueError
     except ValueError:

@@ -49,7 +49,9 @@ class Commands(click.Group):
         "restore", "tokens", "topology",
     )  # fmt: skip
 
-    with_single_options = "backup", "export", "home", "import", "recover", "repair", "restore", "topology"
+    with_single_options = (
+        "backup", "export", "home", "import", "recover", "reload", "repair", "restore", "stop", "topology",
+    )  # fmt: skip
     """Their options select clusters, nodes or keys. Elsewhere, a later option overrides an earlier one."""
 
     def resolve_command(
@@ -401,6 +403,10 @@ def lock_of(conf: str | None, pid_file: str | None) -> tuple[Path, float]:
     config = load(conf)
     drain_s = config.drain_timeout_ms / 1000
     if pid_file is not None:
+        if conf is not None and (pid := holder(Path(pid_file))):
+            for node in look(None, 0.0):
+                if not node.is_stale and holder(Path(str(node.identity["data_dir"])) / LOCK_NAME) == pid:
+                    refuse_other_cluster(conf, config.cluster_names, node.identity)
         return Path(pid_file), drain_s
     name = reading.find(config)
     told = Slab.open(name).identity if name else {}
@@ -424,7 +430,7 @@ def refuse_other_cluster(conf: str, names: tuple[str, ...], told: Mapping[str, A
     is_own_file = own_file and Path(own_file).resolve() == Path(conf).resolve()
     if any(names) and set(names).isdisjoint(told.get("cluster_names", names)) and not is_own_file:
         fail(
-            f"--conf is for the cluster {max(names)!r}, but the node at its address was started with "
+            f"--conf is for the cluster {max(names)!r}, but the running node was started with "
             f"{own_file or 'no file'}, and not with that cluster_name; give the file of that node",
             ExitCode.FAILURE,
         )

@@ -20,6 +20,7 @@ import click
 
 from dynomite_mp.backup.checkpoint import default_work_dir
 from dynomite_mp.backup.cluster import Access
+from dynomite_mp.backup.connection import port_of
 from dynomite_mp.backup.identity import Identity
 from dynomite_mp.backup.progress import Progress
 from dynomite_mp.cli.console import FILE, LocalDirectory, complain, fail, is_confirmed, load, together
@@ -119,9 +120,11 @@ def _admin_at(url: str, context: ssl.SSLContext | None) -> Destination:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.username is not None:
             raise ValueError
-        address = Address(parts.hostname, parts.port or ADMIN_PORT)
+        address = Address(parts.hostname, port_of(parts, ADMIN_PORT))
     except ValueError:
         raise click.UsageError("--node takes the admin port of a node, such as 10.0.0.1:22222") from None
+    if parts.path.strip("/") not in ("", "console"):  # at a reverse proxy, the path may choose the cluster
+        raise click.UsageError("--node takes no path; give the admin port of a node, such as 10.0.0.1:22222")
     return Destination(address, context if parts.scheme == "https" else None, address.host)
 
 

@@ -262,3 +262,13 @@ def test_a_start_with_the_options_of_c_dynomite_fails_with_1(shared, nodes):
     done = dynomite("-c", str(second.conf_path), "-p", str(second.directory / "pid"), "-v", "11", "-m", "16384")
     assert done.returncode == 1
     assert "address already in use" in done.stderr and "-m is deprecated" in done.stderr
+
+
+def test_a_pid_file_does_not_skip_the_check_of_the_cluster(nodes, tmp_path):
+    pid_file = "--pid-file", str(tmp_path / "pid")
+    node, other = nodes.make(cluster_name="shop").start(*pid_file), nodes.make(cluster_name="staging")
+    other.write_conf()
+    for verb in ("stop", "reload"):
+        refused = node.command(verb, "--conf", str(other.conf_path), *pid_file)
+        assert refused.returncode == ExitCode.FAILURE and "is for the cluster 'staging'" in refused.stderr
+    assert node.command("stop", "--conf", str(node.conf_path), *pid_file).returncode == ExitCode.OK
