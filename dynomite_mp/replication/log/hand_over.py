@@ -170,7 +170,7 @@ class HandOver:
         for entry in page or ():
             if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
                 written = {key: one[2] for one in operations for write in one[4] for key in write[KEYS]}
-                self._written |= written
+                self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
@@ -229,7 +229,11 @@ class HandOver:
         for key, change in rows.items():
             if change.seq > self._after and key != ALL_KEYS:
                 self._wanted[key] = None
-                self._written.setdefault(key, change.timestamp)
+                self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
+
+    def _value_time(self, seq: int, timestamp: int) -> int:
+        """A copied value loses a tie: the leader has then merged that write, and its value has both sides' writes."""
+        return max(timestamp - 1, 0) if seq <= self._unsure_through else timestamp
 
 
 def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:

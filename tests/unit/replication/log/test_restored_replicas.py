@@ -66,3 +66,23 @@ def test_a_replica_that_moves_to_another_disk_during_a_partition_keeps_its_write
     heal()
     settle(world)
     assert stored(leader, "n") == b"1" and differences(world) == []
+
+
+def test_a_copied_value_does_not_replace_the_result_of_its_own_merge():
+    world = started(limits=SHORT_LOG)
+    leader, _, victim = leader_first(world)
+    heal = isolate(world, victim)
+    assert ask(leader, "INCRBY", "n", 10) == 10
+    world.run(1)
+    assert ask(victim, "INCR", "n") == 1
+    restore = snapshot(victim)
+    heal()
+    settle(world)
+    heal = isolate(world, victim)
+    for _ in range(80):  # the merge moves from the log to the table of changed keys
+        ask(leader, "INCR", "other")
+    restore()
+    world.run(3)
+    heal()
+    settle(world)
+    assert stored(leader, "n") == b"11" and differences(world) == []
