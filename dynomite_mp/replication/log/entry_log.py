@@ -12,7 +12,22 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import KEYS, RESERVED, SEQ_BITS, START, Entry, Position, entry_of
+from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
+    KEYS,
+    KIND,
+    REPLAY,
+    RESERVED,
+    SEQ_BITS,
+    SOURCE,
+    START,
+    TIMESTAMP,
+    WRITES,
+    Entry,
+    Operation,
+    Position,
+    entry_of,
+)
 from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
@@ -29,7 +44,7 @@ READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 ALL_KEYS: Final = RESERVED + b"*"
 """Among dirty or changed keys: there are more, and only a full sync finds them."""
-KEYS_OF: Final = itemgetter(2)  # a write
+KEYS_OF: Final = itemgetter(KEYS)
 
 
 def may_write_any_key(entry: Entry) -> bool:
@@ -199,17 +214,30 @@ class EntryLog:
             log.error("the table of changed keys exceeds hint_log_bytes_max, and starts anew")
             changes.reset(changes.span[1])
         if changes.span[1] < until and (page := [entry_of(one) for one in self.read(changes.span[1] + 1)]):
-            rows: dict[bytes, Change] = {}
-            for entry in page:
-                has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
-                rows |= dict.fromkeys([ALL_KEYS] if has_note else entry.absent, Change(entry.seq, 0))
-                for _, _, timestamp, _, writes, _ in entry.operations:
-                    change = Change(entry.seq, timestamp)
-                    rows |= {key: change for write in writes for key in write[KEYS] or (ALL_KEYS,)}
-            span, rows = changes.span, self._with_marks(page, rows) if page[-1].clock else rows
+            span, rows = changes.span, self._rows_of(page)
+            rows = self._with_marks(page, rows) if page[-1].clock else rows
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
         return changes.span[1] >= until
+
+    def _rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
+        """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""
+        merged = [operation for entry in page for operation in entry.operations if _is_merged(operation)]
+        stored = self.changes.get({key for operation in merged for key in _keys_in(operation)}) if merged else {}
+        latest = {key: change.timestamp for key, change in stored.items()}
+        rows: dict[bytes, Change] = {}
+        for entry in page:
+            has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
+            rows |= dict.fromkeys([ALL_KEYS] if has_note else entry.absent, Change(entry.seq, 0))
+            for operation in entry.operations:
+                change, keys = Change(entry.seq, operation[TIMESTAMP]), _keys_in(operation)
+                if merged and _is_merged(operation):
+                    rows |= {key: Change(entry.seq, max(change.timestamp, latest.get(key, 0))) for key in keys}
+                else:
+                    rows |= dict.fromkeys(keys, change)
+                if merged:
+                    latest |= {key: rows[key].timestamp for key in keys}
+        return rows
 
     def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
         """Only with several datacenters do entries have clocks."""
@@ -232,6 +260,14 @@ class EntryLog:
 
     def _save(self, terms: Terms) -> None:
         self._disk.save("terms", sealed(terms), sync=False)
+
+
+def _is_merged(operation: Operation) -> bool:
+    return operation[SOURCE] > AT_ONE or REPLAY in [write[KIND] for write in operation[WRITES]]
+
+
+def _keys_in(operation: Operation) -> list[bytes]:
+    return [key for write in operation[WRITES] for key in write[KEYS] or (ALL_KEYS,)]
 
 
 def _ends(terms: Sequence[tuple[int, int]], last: int) -> dict[int, int]:

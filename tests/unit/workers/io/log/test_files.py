@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from dynomite_mp import page_cache
-from dynomite_mp.protocol.log.entries import OVERWRITE, Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, MODIFY, OVERWRITE, REPLAY, Entry
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
@@ -207,6 +207,18 @@ def test_damage_that_is_found_while_keys_are_added_leaves_no_table_that_claims_e
     while not log.index(2):
         pass
     assert log.changes.get([b"key1", b"key2"]).keys() == {b"key1", b"key2"}
+
+
+@pytest.mark.parametrize("is_same_page", [True, False])
+@pytest.mark.parametrize(("kind", "source"), [(MODIFY, 77), (REPLAY, AT_ONE)], ids=["hand-over", "late SET"])
+def test_a_merged_older_write_does_not_lower_the_timestamp_of_a_changed_key(tmp_path, is_same_page, kind, source):
+    log = EntryLog(ShardFiles(tmp_path))
+    for seq, timestamp, own_kind, own_source in (1, 900, MODIFY, AT_ONE), (2, 100, kind, source):
+        entry = Entry(1, seq, 0, [(1, seq, timestamp, None, [(own_kind, 0, (b"k",), b"", b"", 0)], own_source)], [b"k"])
+        log.append([entry], [pack(entry)])
+        assert is_same_page or log.index(seq)
+    assert log.index(2)
+    assert log.changes.get([b"k"])[b"k"][:2] == (2, 900)
 
 
 def test_a_reading_of_the_clock_is_noted_without_space_and_outlives_the_process(tmp_path):
