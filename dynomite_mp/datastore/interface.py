@@ -49,6 +49,8 @@ class StoreOptions(NamedTuple):
     """The datastore holds no other shard, so it can be flushed as a whole."""
     clock_ms: Callable[[], int] = int
     """The node's wall clock, for a datastore whose own clock may differ from it."""
+    clock_error_ms: Callable[[], int] = int
+    """By how much that clock is ahead of most other nodes, or 0 if it counts as right."""
     own_flushes: Callable[[], int] | None = None
     """How many flushes the node has sent to the datastore outside the log; None: unknown."""
     is_external: bool = False

@@ -41,6 +41,7 @@ class MemcacheStore:
         self.address = options.address
         self._seed = options.secret
         self._clock_ms = options.clock_ms
+        self._clock_error_ms = options.clock_error_ms
         self._ids = CasIds(1)
         self.evicts = True
         """False while memcached is far from its memory limit, so that no reads are sampled."""
@@ -151,11 +152,16 @@ class MemcacheStore:
     def _apply_part(
         self, writes: Sequence[tuple[int, Write]], record: bytes, applied: Applied, *, is_last: bool
     ) -> Job[None]:
-        """Apply writes, given with their sequence numbers, among which there is no flush."""
-        now_ms, ahead_s = self._clock_ms(), self._transactions.ahead_s
+        """Apply writes, given with their sequence numbers, among which there is no flush.
+
+        Deadlines count from the clock of the majority, which has set them. A reload cannot be relied on to correct
+        them: if the other clocks follow this node's, it may lead first.
+        """
+        sent_ms, error_ms = self._clock_ms(), self._clock_error_ms()
+        now_ms, ahead_s = sent_ms - error_ms, self._transactions.ahead_s + round(error_ms / 1000)
         commands = [text_of(relative_request(write[COMMAND], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
-        is_late = self._clock_ms() - now_ms > 1000 * CLOCK_NOISE_S
+        is_late = self._clock_ms() - sent_ms > 1000 * CLOCK_NOISE_S
         failed = []
         for at, (seq, write) in enumerate(writes):
             reply = replies[at]

@@ -231,6 +231,9 @@ class LogNode:
                 found.setdefault(rule, set()).add(forwarding.homes.home_of(rule, None, forwarding.moves))
         return found
 
+    def clock_error_us(self) -> int:
+        return self._env.clock_error_us()
+
     def clock_skews_us(self) -> dict[str, int]:
         """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
         return self._env.clock_skews_us()

@@ -168,9 +168,13 @@ def test_a_memcached_whose_nodes_clock_was_wrong_gets_the_right_deadlines():
     with log_stage(data_store="memcache", prepare=prepare, **PATIENT) as stage:
         leader, _, victim = leader_first(stage.cluster)
         set_clock(victim, -3600)
+        victim.logged("behind the others", 30)
         with Text(leader.host) as client:
             assert client.call(b"add lock 0 600 2\r\nme") == b"STORED\r\n"
-        wait_for(lambda: seconds_left(victim) > 3600 and "behind the others" in victim.log(), 30, "a wrong deadline")
+        # If the other clocks follow this one, the victim may lead before it has reloaded the item.
+        assert wait_for(lambda: seconds_left(victim), 30, "the item") < 700
+        with Text(victim.runtime_dir / "datastore.sock") as store:  # as if set before the node noticed its wrong clock
+            assert store.call(b"touch lock 4200") == b"TOUCHED\r\n"
         set_clock(victim, 0)
         wait_for(lambda: 0 < seconds_left(victim) <= 601, 30, "the right deadline")
 
