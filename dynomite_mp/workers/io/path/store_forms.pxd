@@ -54,7 +54,7 @@ cdef class StoreForms:
 
     cdef Slot* as_text(self, DatastoreConn conn, const CommandRow* row, const char* p, size_t n) except? NULL
     cdef Slot* original(self, DatastoreConn conn, Request* request, const CommandRow* row,
-                      const char* p, size_t n) except? NULL
+                        const char* p, size_t n) except? NULL
     cdef bytes finish(self, DatastoreConn conn, Original original, const char* p, size_t n)
     cdef bytes take_effect(self, const char* p, size_t n)
     cdef int wrote(self, const Request* request, const char* p, size_t n) except -1

@@ -76,7 +76,7 @@ cdef class StoreForms:
         return slot
 
     cdef Slot* original(self, DatastoreConn conn, Request* request, const CommandRow* row,
-                      const char* p, size_t n) except? NULL:
+                        const char* p, size_t n) except? NULL:
         cdef Original original = Original.__new__(Original)
         cdef RequestScan scan
         cdef Slot* slot
@@ -93,7 +93,7 @@ cdef class StoreForms:
             request_scan_reset(&scan)
             self.protocol.next_request(p, n, &scan)
             original.plan = self.execution.plan(row.id, self.protocol.arguments(p, &scan), database, 2 + request.group,
-                                              original.is_led or not self.owners.compat.repeats_requests())
+                                                original.is_led or not self.owners.compat.repeats_requests())
         if database != conn.database and row.routing != ROUTING_LOCAL_NODE:     # those ignore the selected database
             buf_clear(&self.select)
             self.protocol.put_select(&self.select, database)
