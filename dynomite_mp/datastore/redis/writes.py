@@ -41,7 +41,7 @@ from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.effects import effect
 from dynomite_mp.protocol.redis.expiry import absolute
 from dynomite_mp.protocol.redis.framer import frame_keys, frame_requests
-from dynomite_mp.protocol.redis.mislogged import OPTIONS, may_be_mislogged
+from dynomite_mp.protocol.redis.mislogged import COMPARISONS, OPTIONS, may_be_mislogged
 from dynomite_mp.protocol.redis.moves import moved
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, encode_reply, error_line
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -175,7 +175,7 @@ class Effects:
         if row.name == "xreadgroup" and group_claims.is_ambiguous(words, reply):
             return [(RELOAD, database, tuple(dict.fromkeys(keys_of(row, words, command, database))), b"", b"", 0)]
         writes = writes_of(database, row, words, command, reply)
-        if writes and may_be_mislogged(words):
+        if writes and _has_risky_form(row, words) and may_be_mislogged(words):
             self.mislogged.update(keys := keys_of(row, words, command, database))
             return [(RELOAD, database, keys, b"", b"", 0)] if row.name == "hsetex" else writes
         if row.name in COMPLETED:
@@ -219,11 +219,17 @@ class Effects:
                 calls.writes.append((RELOAD, calls.database, keys, b"", b"", 0))
                 return
             if (command := absolute(asked, calls.now_ms)) is not asked:
-                self.mislogged.update(keys_of(row, words, asked, calls.database) if may_be_mislogged(words) else ())
+                is_suspect = _has_risky_form(row, words) and may_be_mislogged(words)
+                self.mislogged.update(keys_of(row, words, asked, calls.database) if is_suspect else ())
                 words = words_in(command)
             calls.writes.extend(self.writes_of(calls.database, row_of(words) or row, words, command, reply))
             if row.name == "swapdb":  # unknown_effects finds the keys that it concerns
                 calls.writes.append((RELOAD, calls.database, (), b"", b"", 0))
+
+
+def _has_risky_form(row: Command, words: Words) -> bool:
+    """Keep the frequent writes away from `may_be_mislogged`, which is interpreted."""
+    return row.name == "hsetex" or (row.name == "set" and not COMPARISONS.isdisjoint(map(bytes.lower, words[3:])))
 
 
 def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:

@@ -88,6 +88,9 @@ class LogHost:
     def wall_ms(self) -> int:
         return self.wall_us() // 1000
 
+    def clock_error_ms(self) -> int:
+        return self.node.clock_error_us() // 1000
+
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         link = self._links[shard.name]
         if type(exchange) is Exchange and link.conn is not None:
