@@ -2,7 +2,7 @@
 
 A hint is a record of a write that one replica missed, or may have missed. It lies in the log of that replica's queue
 until the replica has it. This module says how a record is brought there, when a queue gives up keeping every record
-(then it is DIRTY, and a comparison mends it), and up to where a queue is acknowledged while answers come in any order.
+(then it is DIRTY, and a repair corrects it), and up to where a queue is acknowledged while answers come in any order.
 
     record --replay_action--> RESEND: the write itself, with its stamp; a replica that has it, or a newer one, skips it
                           \\-> COPY:   its keys are fetched by the replica from another one, once a key

@@ -54,7 +54,7 @@ class Environment:
         """A status has changed in a way that others act on, so a heartbeat is sent at once."""
 
     def send_touch(self, members: Iterable[str], shard: str, keys: Sequence[bytes]) -> None:
-        """Each replica evicts by itself, so it must know of the keys that another one has read."""
+        """Each replica evicts separately, so it must know of the keys that another one has read."""
         for member in members if keys else ():
             self.send(member, shard, Touch(keys))
 

@@ -68,6 +68,6 @@ def test_without_a_majority_the_count_is_not_cached():
         with fault(stage, "kill-node", other), fault(stage, "kill-node", leader), last.connect(30) as client:
             assert client.call(*COUNT) == 2
             assert stored(last, *GET) == before
-            assert many(client, [("INCR", "n"), COUNT]) == [1, 2]  # now the node writes by itself
+            assert many(client, [("INCR", "n"), COUNT]) == [1, 2]  # now the node is an isolated leader
         wait_for(lambda: {stored(node, "GET", "n") for node in stage.cluster.nodes} == {b"1"}, 30)
         wait_for(lambda: len({stored(node, *GET) for node in stage.cluster.nodes}) == 1, 30)

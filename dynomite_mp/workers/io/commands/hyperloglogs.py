@@ -57,7 +57,7 @@ class HyperLogLogs:
         if fate(header) & NOT_YET:
             return header
         if header.startswith((DENSE, SPARSE)) and count & STALE:
-            at_quorum = copy.copy(session)  # a partitioned node must not start writing by itself because of a read
+            at_quorum = copy.copy(session)  # a read must not make a partitioned node an isolated leader
             at_quorum.write_consistency = Consistency.DC_QUORUM
             logged = context.send(at_quorum, _logged(key), database)
             await asyncio.wait([logged], timeout=context.config.peer_silence_ms / 1000)
