@@ -15,5 +15,6 @@ def test_scripts_have_distinct_names_without_numbers():
 
 def test_a_script_takes_the_option_short_or_names_its_short_form():
     takes_it = re.compile(r'"--short"|\b(options|chosen_engines)\(argv')
+    assert [script.name for script in scripts() if not isinstance(script.short, str)] == []
     default = [script for script in scripts() if script.short == "--short"]
     assert [one.name for one in default if not takes_it.search(inspect.getsource(inspect.getmodule(one.main)))] == []

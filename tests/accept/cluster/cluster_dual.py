@@ -45,13 +45,13 @@ SHAPES = (
         "3 datacenters of 2, 1 and 1 racks", {"dc1": {"r1": "oo", "r2": "o"}, "dc2": {"r1": "oo"}, "dc3": {"z": "o"}}
     ),
 )
-SHORT = (SHAPES[1],)
+SHORT_SHAPES = (SHAPES[1],)
 
 
 def main(argv: Sequence[str]) -> int:
     asked = options(argv, TITLE, is_dual=True)
     findings = Findings()
-    for shape in SHORT if asked.short else SHAPES:
+    for shape in SHORT_SHAPES if asked.short else SHAPES:
         if asked.only not in shape.name:
             continue
         print(f"{shape.name}: {shape.layout}")

@@ -71,7 +71,7 @@ SCENARIOS = (
     Scenario("two datacenters, encrypted everywhere", ONE_FAR_RACK, levels=LEVELS, c_levels=("DC_ONE",),
              c_copies=False, conf={"secure_server_option": "all"}),
 )  # fmt: skip
-SHORT = (SCENARIOS[0], SCENARIOS[3], SCENARIOS[6])
+SHORT_SCENARIOS = (SCENARIOS[0], SCENARIOS[3], SCENARIOS[6])
 
 
 def main(argv: Sequence[str]) -> int:
@@ -80,7 +80,7 @@ def main(argv: Sequence[str]) -> int:
         print("DYNOMITE_BIN names no C Dynomite binary")
         return SKIPPED
     findings = Findings()
-    for scenario in SHORT if asked.short else SCENARIOS:
+    for scenario in SHORT_SCENARIOS if asked.short else SCENARIOS:
         if asked.only not in scenario.name:
             continue
         print(f"{scenario.name}: {scenario.layout}")

@@ -31,7 +31,7 @@ from tests.kit.one_node import Findings
 TOPIC = "queues"
 TITLE = "what clients of all nodes do together at full speed is exact"
 JOBS = 1_000_000
-SHORT = 50  # times fewer jobs
+SHORT_DIVISOR = 50  # times fewer jobs
 SHORT_ALONE = 10  # times fewer again where nothing is pipelined
 PUSH_S = 600.0
 SETTLE_S = 2.0
@@ -60,7 +60,7 @@ def options(argv: Sequence[str]) -> argparse.Namespace:
         return [found for name, found in every.items() if name in words or found[0].name in words]
 
     parser = argparse.ArgumentParser(prog="make accept TOPIC=queues_once ARGS=", description=TITLE)
-    parser.add_argument("--short", action="store_true", help=f"{SHORT} times fewer jobs, or still fewer")
+    parser.add_argument("--short", action="store_true", help=f"{SHORT_DIVISOR} times fewer jobs, or still fewer")
     parser.add_argument("--jobs", type=int, default=JOBS, help=f"of a line ({JOBS}); locks have a share of it")
     parser.add_argument("--only", type=some, default=list(every.values()), metavar="NAME,...", help=", ".join(every))
     parser.add_argument("--racks", type=int, default=3, help="of one node each; 1 tries the script itself")
@@ -71,7 +71,7 @@ def options(argv: Sequence[str]) -> argparse.Namespace:
 def jobs_of(line: Line, depth: int, chosen: argparse.Namespace) -> int:
     fewer = line.share
     if chosen.short:
-        fewer = SHORT * max(SHORT_ALONE if depth == 1 else 1, line.share)
+        fewer = SHORT_DIVISOR * max(SHORT_ALONE if depth == 1 else 1, line.share)
     return max(1, chosen.jobs // fewer)
 
 
