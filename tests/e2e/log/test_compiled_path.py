@@ -21,13 +21,14 @@ write = mmap.mmap(os.open(folder + "/write", os.O_RDWR), 4)
 
 def note(frame, event, _argument):
     if event == "call" and any(now := write[:]) and seen.get(code := frame.f_code) != now:
+        module = frame.f_globals.get("__name__")  # it tells the constructors of named tuples apart
         while frame is not None and not frame.f_code.co_filename.endswith("timer.py"):
             frame = frame.f_back
         if frame is not None:  # on a busy machine, a timer expires during every write
             return
         seen[code] = now
         with open(folder + "/calls", "ab", 0) as calls:
-            calls.write(f"{os.getpid()} {code.co_filename} {code.co_qualname}\\n".encode())
+            calls.write(f"{os.getpid()} {code.co_filename} {module} {code.co_qualname}\\n".encode())
 
 os.register_at_fork(after_in_child=lambda: sys.setprofile(note))
 """
