@@ -229,6 +229,12 @@ class Datastore(Protocol):
         """One write for each key that it writes, because the merge rules take one key at a time. If the command
         cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
 
+    def copies_key(self, write: Write) -> bool:
+        """Whether it gives its second key the value of its first one, as RENAME and COPY do."""
+
+    def for_key(self, write: Write, key: bytes) -> Write:
+        """The same single-key write for another key of its database. Only a datastore that copies keys needs it."""
+
     def emptied_by(self, write: Write) -> Collection[int]:
         """The databases whose keys a write without keys deletes or moves."""
 

@@ -79,6 +79,12 @@ class MemcacheStore:
     def by_key(self, write: Write) -> list[Write]:
         return [write]
 
+    def copies_key(self, write: Write) -> bool:
+        return False
+
+    def for_key(self, write: Write, key: bytes) -> Write:
+        raise AssertionError("memcached has no command that copies a key")
+
     def pause(self) -> Job[None]:
         yield Exchange(NO_OP, 1)
 

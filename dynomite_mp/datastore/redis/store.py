@@ -6,7 +6,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
-from dynomite_mp.datastore.redis import elements
+from dynomite_mp.datastore.redis import elements, renames
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -108,6 +108,12 @@ class RedisStore:
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
+
+    def copies_key(self, write: Write) -> bool:
+        return renames.copies_key(write)
+
+    def for_key(self, write: Write, key: bytes) -> Write:
+        return renames.for_key(write, key)
 
     def emptied_by(self, write: Write) -> Collection[int]:
         return emptied_by(write)

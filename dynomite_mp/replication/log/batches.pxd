@@ -23,6 +23,7 @@ cdef class Batches:
     cdef Overwrites _overwrites
     cdef LaterWrites _later
     cdef object _exchange, _term, _executor, _clock_ms
+    cdef dict _renamed
     cdef public object waiting
     cdef public Batch running
 
@@ -32,12 +33,12 @@ cdef class Batches:
 
     @cython.locals(asked=Asked)
     cdef Asked _pop(self)
-    cdef bint _is_recent(self, Acknowledgement acknowledged) except -1
+    cdef bint _is_recent(self, origin, Request blind) except -1
     cdef bint _is_elsewhere(self, command) except -1
     cdef _add_command(self, Batch batch, Work work, origin, Request request)
 
     @cython.locals(work=Work)
-    cdef _add_blind(self, Batch batch, origin, Request request)
+    cdef bint _add_blind(self, Batch batch, origin, Request request) except -1
 
     @cython.locals(asked=Asked, work=Work)
     cdef bint _take_results(self, Batch batch, list operations) except -1

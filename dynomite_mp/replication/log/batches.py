@@ -8,7 +8,6 @@ Invariants:
 - a request that needs much of the log to be read delays only the later requests of its own origin.
 """
 
-import logging
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
@@ -54,12 +53,10 @@ from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, unlogged_commands
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, repeated_deadlines
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
 from dynomite_mp.replication.log.slow_requests import SlowRequests
-
-log = logging.getLogger("dynomite_mp.io")
 
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
 SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace a leader for being busy
@@ -84,6 +81,7 @@ class Batches:
         self._overwrites = Overwrites(copy.log, self._began_us)
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
+        self._renamed: dict[int, int] = {}  # by origin: the blind request whose key was renamed or copied later
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -148,6 +146,9 @@ class Batches:
                 self._postpone(asked.origin)
                 yield from self._copy.datastore.pause()
                 break
+            missed = self._missed.get(asked.origin) if asked.request.kind == BLIND and batch.works else None
+            if missed is not None and missed.are_copied(asked.request.payload):
+                break  # every write of the targets must be in the log
             yield from self._add_other(batch, self._pop())
         yield from self._run(batch)
         self.running = None
@@ -165,9 +166,10 @@ class Batches:
             if request.kind >= BLIND:
                 if request.kind == BLIND and batch.has_commands and batch.meets(request.payload, origin):
                     break
-                if request.kind > BLIND or not (is_new and self._is_recent(_acknowledgement(origin, request))):
+                if request.kind > BLIND or not (is_new and self._is_recent(origin, request)):
                     return asked
-                self._add_blind(batch, origin, request)
+                if not self._add_blind(batch, origin, request):
+                    return asked
             elif not batch.admits(work := self._prepare(request, batch.started_us // 1000)):
                 break
             elif not work.is_write:
@@ -239,7 +241,7 @@ class Batches:
         """Read a few more of the entries that a late write must be compared with. Return whether none is left."""
         if request.kind in (MERGE, VALUES):
             return self._merge_of(request).read_some()
-        if request.kind != BLIND or self._is_recent(_acknowledgement(origin, request)):
+        if request.kind != BLIND or self._is_recent(origin, request):
             return True
         missed = self._missed.get(origin)
         if missed is None or not missed.covers(request.since, _keys_of(request.payload)):
@@ -249,8 +251,11 @@ class Batches:
             missed = self._missed[origin] = MissedWrites(self._copy, oldest, keys, self._began_us)
         return missed.read_some()
 
-    def _is_recent(self, acknowledged: Acknowledgement) -> bool:
-        return self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
+    def _is_recent(self, origin: int, blind: Request) -> bool:
+        """Whether the memory has all that it must be compared with. Only the log has a renamed key's overwrites."""
+        acknowledged = _acknowledgement(origin, blind)
+        is_renamed = self._renamed.get(origin) == blind.number
+        return not is_renamed and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
     def _postpone(self, origin: int) -> None:
         """Move that origin's requests behind all others."""
@@ -283,48 +288,40 @@ class Batches:
         batch.has_commands |= not work.is_overwrite
         self._overwrites.note(work.keys if work.is_overwrite else work.overwritten, batch.started_us, origin, False)
 
-    def _add_blind(self, batch: Batch, origin: int, request: Request) -> None:
+    def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
+        """Return False if the log must be read first."""
         writes, acknowledged = request.payload, _acknowledgement(origin, request)
         work = self._executor.prepare_writes(writes)
         losing = self._overwrites.newer_among(work.keys, acknowledged)
-        missed = None if self._is_recent(acknowledged) else self._missed[origin]
-        if missed is not None:
-            losing |= self._outdated(work.keys, acknowledged, missed)
-        keys = [key for key in work.keys if key not in losing] if losing else work.keys
-        later = self._later.meeting(keys, acknowledged, missed)
-        if losing or later:
+        missed = None if self._is_recent(origin, request) else self._missed[origin]
+        if missed is None:
+            later, has_targets = self._later.meeting(work.keys, acknowledged, None), False
+            if later and self._later.targets_of(work.keys, later):
+                self._renamed[origin] = request.number
+                return False
+        else:
+            self._renamed.pop(origin, None)
+            losing |= missed.outdated(work.keys, acknowledged, self._env)
+            if has_targets := missed.are_copied(writes) and missed.is_complete(acknowledged):
+                later = self._later.through_renames(work.keys, acknowledged, missed)
+            else:
+                later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
+        if later:
+            writes = self._later.on_top(writes, acknowledged, later, losing, has_targets)
+        elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
-            writes = self._later.on_top(writes, acknowledged, later) if later else writes
+        if losing or later:
             work = self._executor.prepare_writes(writes)
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
         if later:
-            self._repeat_deadlines(batch, origin, request.number, writes, later)
-
-    def _outdated(self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites) -> set[bytes]:
-        losing, since = missed.newer_among(keys, acknowledged), acknowledged.since
-        if since + 1 >= self._copy.log.first:
-            return losing
-        changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()  # the log lacks some of the missed writes
-        losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
-        if since < self._copy.log.known_after and acknowledged.latest_us < missed.known_us:
-            self._env.host.count("log_incomplete_merges")  # nothing records the later writes
-            log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", keys)
-            return set(keys)
-        return set(keys) if ALL_KEYS in losing else losing
-
-    def _repeat_deadlines(
-        self, batch: Batch, origin: int, number: int, writes: Sequence[Write], later: Sequence[Transaction]
-    ) -> None:
-        """Run again each EXPIRE that has overtaken one of these overwrites, and has found no key."""
-        sets_deadline = self._env.commands.sets_deadline
-        for command, asked_us in unlogged_commands(later, origin):
-            if sets_deadline(command) and (again := self._executor.prepare(command, 2, asked_us // 1000)).keys:
-                own = [write for write in writes if write[KEYS][0] == again.keys[0]]
-                # A change of the deadline that is in the log has found the key, so it is the later one.
-                if own and not any(sets_deadline(write[COMMAND]) for write in own) and batch.admits(again):
-                    batch.add(again, origin, number, asked_us, BLIND_REPLY, AT_ONE)
+            keys = set(_keys_of(request.payload))
+            writes = [write for write in writes if write[KEYS][0] in keys]  # an earlier EXPIRE of a target is void
+            for again, asked_us in repeated_deadlines(self._env, self._executor, origin, writes, later):
+                if batch.admits(again):
+                    batch.add(again, origin, request.number, asked_us, BLIND_REPLY, AT_ONE)
+        return True
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, (source, *payload) = request.number, request.payload

@@ -2,25 +2,31 @@
 
 Its coordinator has answered before the leader had it. So its client may have gone on, and an INCR or EXPIRE of the
 same key can overtake it. The leader applies those writes again on top of it. The replies that they got stand.
+If a RENAME or COPY has taken the earlier value, its target gets the late one.
 
 Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
 that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
+import logging
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Conflicts
-from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, KEYS, KIND, OVERWRITE, Write, entry_of
+from dynomite_mp.datastore.interface import Executor
+from dynomite_mp.datastore.work import Work
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, KEYS, KIND, OVERWRITE, Operation, Write, entry_of
 from dynomite_mp.protocol.log.messages import WRITE
 from dynomite_mp.protocol.log.records import Asked, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
+
+log = logging.getLogger("dynomite_mp.io")
 
 KEPT_US: Final = 1_000_000
 NO_KEYS: Final = Keys()
@@ -47,12 +53,14 @@ class MissedWrites:
         self.scan = Scan(since, since)
         self._copy = copy
         self._transactions: dict[bytes, list[Transaction]] = {key: [] for key in (*keys, ALL_KEYS)}
+        self._copied: set[bytes] = set()  # sources of a RENAME or COPY; the target's writes are noted from then on
+        self._keys = set(self._transactions)
         self._overwrites: dict[bytes, Overwrite] = {}
         self.known_us = began_us
         """The log has every write from this time on."""
 
     def covers(self, since: int, keys: Iterable[bytes]) -> bool:
-        return since >= self.scan.since and all(map(self._transactions.__contains__, keys))
+        return since >= self.scan.since and self._keys.issuperset(keys)
 
     def read_some(self) -> bool:
         """Return whether it has reached the end of the log."""
@@ -63,15 +71,36 @@ class MissedWrites:
             for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, (), {}))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
+                for write in filter(self._copy.datastore.copies_key, writes):
+                    if write[KEYS][0] in self._transactions:
+                        self._copied.add(write[KEYS][0])
+                        self._transactions.setdefault(write[KEYS][1], [])
                 replaced = keys.intersection(key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 
-    def newer_among(self, keys: Iterable[bytes], acknowledged: Acknowledgement) -> set[bytes]:
-        return {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}
+    def are_copied(self, writes: Sequence[Write]) -> bool:
+        """Whether the key of one of these overwrites was renamed or copied."""
+        return any(write[KEYS][0] in self._copied for write in writes)
+
+    def is_complete(self, acknowledged: Acknowledgement) -> bool:
+        return acknowledged.since + 1 >= self._copy.log.first
+
+    def outdated(self, keys: Sequence[bytes], acknowledged: Acknowledgement, env: Environment) -> set[bytes]:
+        """Return the keys that have a newer overwrite, or a newer write that the log no longer has."""
+        losing, since = {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}, acknowledged.since
+        if self.is_complete(acknowledged):
+            return losing
+        changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()
+        losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
+        if since < self._copy.log.known_after and acknowledged.latest_us < self.known_us:
+            env.host.count("log_incomplete_merges")  # nothing records the later writes
+            log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", keys)
+            return set(keys)
+        return set(keys) if ALL_KEYS in losing else losing
 
     def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
-        return chain.from_iterable(self._transactions[key] for key in (*keys, ALL_KEYS))
+        return chain.from_iterable(self._transactions.get(key, ()) for key in (*keys, ALL_KEYS))
 
 
 class LaterWrites:
@@ -102,31 +131,89 @@ class LaterWrites:
                 found[one.seq] = one
         return [found[seq] for seq in sorted(found) if seq > since] if found else []
 
+    def _operations(self, later: Sequence[Transaction]) -> Iterator[Operation]:
+        for one in later:
+            for packed in self._copy.log.read(one.seq, 0):
+                yield from entry_of(packed).operations
+
+    def targets_of(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
+        """Return the keys to which those transactions rename or copy one of these keys."""
+        later = [one for one in later if len(one.keys) != 1 or one.keys.has(ALL_KEYS)]
+        writes = (write for *_, effects, _ in self._operations(later) for write in effects if len(write[KEYS]) > 1)
+        sources = set(keys)
+        return {one[KEYS][1] for one in filter(self._copy.datastore.copies_key, writes) if one[KEYS][0] in sources}
+
+    def through_renames(
+        self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites
+    ) -> list[Transaction]:
+        """Like `meeting`, also for the keys to which these were renamed or copied."""
+        found: dict[int, Transaction] = {}
+        new = known = set(keys)
+        while new:
+            later = self.meeting(list(new), acknowledged, missed)
+            found |= {one.seq: one for one in later}
+            new = self.targets_of(new, later) - known
+            known |= new
+        return [found[seq] for seq in sorted(found)]
+
     def on_top(
-        self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction]
-    ) -> list[Write]:
+        self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
+        has_targets: bool,
+    ) -> list[Write]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
-        cannot be repeated, or if its database was flushed later."""
+        cannot be repeated, if its database was flushed later, or if its key is among `losing`.
+
+        `has_targets`: `later` has every write of the keys to which these were renamed or copied.
+        """
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
-        newest = {write[KEYS][0]: write for write in writes}
-        conflicts: dict[bytes, Conflicts] = {}
+        histories = {write[KEYS][0]: [(acknowledged.earliest_us, write)] for write in writes}
+        if not has_targets and losing.issuperset(histories):
+            return []
+        copied_us: dict[bytes, int] = {}  # by target
         flushed: set[int] = set()
-        entries = (entry_of(packed) for one in later for packed in self._copy.log.read(one.seq, 0))
-        for own, _, when, reply, effects, _ in (operation for entry in entries for operation in entry.operations):
-            if own == acknowledged.origin or not acknowledged.precedes(when, reply == BLIND_REPLY):
-                continue
-            for part in (part for whole in effects for part in datastore.by_key(whole)):
-                if part[KEYS] and part[KEYS][0] in newest:
-                    conflicts.setdefault(part[KEYS][0], datastore.conflicts()).note(when, part, False)
-                elif part[COMMAND] and not part[KEYS]:
-                    flushed.add(part[DATABASE])
-        found = [write for write in writes if write[KEYS][0] not in conflicts]
-        for key, rules in conflicts.items():
-            found += rules.merge(acknowledged.earliest_us, newest[key], 0, now_ms) or ()
-        return [write for write in found if write[DATABASE] not in flushed]
+        for origin, _, when, reply, effects, _ in self._operations(later):
+            is_blind, is_own = reply == BLIND_REPLY, origin == acknowledged.origin
+            is_later = not is_own and acknowledged.precedes(when, is_blind)
+            for whole in effects:
+                is_copy = has_targets and datastore.copies_key(whole)
+                is_copy = is_copy and (is_later or whole[KEYS][0] in copied_us)
+                source = histories.get(whole[KEYS][0], [])[:] if is_copy else []
+                for part in datastore.by_key(whole):
+                    if not part[KEYS]:
+                        flushed.update([part[DATABASE]] if part[COMMAND] and (is_later or copied_us) else ())
+                    elif (key := part[KEYS][0]) in copied_us:  # only another late overwrite can precede the copy
+                        if is_later or not is_blind or (not is_own and when >= copied_us[key]):
+                            histories[key].append((max(when, copied_us[key]), part))
+                    elif is_later and key in histories:
+                        histories[key].append((when, part))
+                if source:
+                    target = whole[KEYS][1]
+                    histories[target] = [(at, datastore.for_key(one, target)) for at, one in source]
+                    copied_us[target] = max(when, source[-1][0] + 1)
+        found: list[Write] = []
+        for key, ((timestamp, overwrite), *others) in histories.items():
+            if (key in copied_us or key not in losing) and overwrite[DATABASE] not in flushed:
+                rules = datastore.conflicts()
+                for when, part in others:
+                    rules.note(when, part, False)
+                found += (rules.merge(timestamp, overwrite, 0, now_ms) or ()) if others else [overwrite]
+        return found
 
 
-def unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:
+def repeated_deadlines(
+    env: Environment, executor: Executor, origin: int, writes: Sequence[Write], later: Sequence[Transaction]
+) -> Iterator[tuple[Work, int]]:
+    """Yield each EXPIRE that has overtaken one of these overwrites and has found no key, with its time."""
+    sets_deadline = env.commands.sets_deadline
+    for command, asked_us in _unlogged_commands(later, origin):
+        if sets_deadline(command) and (again := executor.prepare(command, 2, asked_us // 1000)).keys:
+            own = [write for write in writes if write[KEYS][0] == again.keys[0]]
+            # A change of the deadline that is in the log has found the key, so it is the later one.
+            if own and not any(sets_deadline(write[COMMAND]) for write in own):
+                yield again, asked_us
+
+
+def _unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:
     """Yield the commands of other origins that may have changed nothing, each with its time."""
     for one in later:
         for asked in one.unlogged:

@@ -47,6 +47,36 @@ def test_later_writes_are_applied_on_top(old, commands, value, expires, remote):
     assert (remote_differences if remote else differences)(world) == []
 
 
+RENAMES = {
+    "RENAME k t": {"t": b"5"},
+    "INCR k; RENAME k t; INCRBY t 10": {"t": b"16"},
+    "SET t 1; INCR t; RENAME k t": {"t": b"5"},
+    "PEXPIRE t 1; RENAME k t": {"t": b"5"},
+    "RENAME k t; INCR t; RENAME t u; INCR u; INCR t": {"t": b"1", "u": b"7"},
+    "RENAME k t; RENAME t k": {"k": b"5"},
+    "RENAME k t; SET k 8": {"k": b"8", "t": b"5"},
+    "RENAME k t; INCR k": {"k": b"1", "t": b"5"},
+    "SET k 8; RENAME k t": {"t": b"8"},
+    "RENAME k t; SET t 8": {"t": b"8"},
+    "RENAME k t; DEL t": {},
+    "RENAME k t; SET u 8; RENAME u t": {"t": b"8"},
+}
+
+
+@pytest.mark.parametrize(("commands", "values"), RENAMES.items(), ids=RENAMES)
+@pytest.mark.parametrize("remote", [(), [(1, 1)]], ids=["one datacenter", "two"])
+def test_the_value_follows_a_later_rename(commands, values, remote):
+    world = started(remote=remote)
+    settle_all(world)
+    leader, _, second, deliver = overtake(world, "old", [])
+    for text in commands.split(";"):
+        ask(second, *text.split(), level="DC_QUORUM")
+    deliver()
+    settle_all(world)
+    assert {key: value for key in "ktu" if (value := stored(leader, key))} == values
+    assert (remote_differences if remote else differences)(world) == []
+
+
 def test_an_expiry_in_a_transaction_is_applied_on_top():
     world = started()
     leader, _, second, deliver = overtake(world, None, [])
