@@ -76,6 +76,13 @@ class Importer:
         self._sources = find_sources(replace(endpoint, check=self._refuse_the_target), self._progress)
         self._write_counts: list[dict[bytes, bytes] | None] = []
         self._counts_changed_s = 0.0
+        loader.check_source = self._check_sources
+
+    def _check_sources(self) -> None:
+        self._compare_clocks()
+        self._refuse_stale_sources()
+        for source in self._sources:
+            source.check_slots()
 
     def _refuse_the_target(self, connection: Connection) -> None:
         """Refuse a node of the cluster, one of its datastores, and a replica of those."""
@@ -114,7 +121,8 @@ class Importer:
             if self._options.writes:
                 self._import(identity)
             elif not self._options.verifies:
-                return self._loader.count(identity, self._scanned(), self._libraries())
+                by_scans = any(source.ask(RedisServer.may_forbid_psync) for source in self._sources)
+                return self._loader.count(identity, self._scanned(compares=by_scans), self._libraries())
             # Clients may have moved to the cluster during an interruption, so their keys are reported, not deleted.
             compares = self._loader.needs_comparison() or (
                 self._loader.is_resumed and (self._options.replaces or self._misses_keys())
@@ -209,12 +217,14 @@ class Importer:
             self._follow([Replay(*pair, self._loader, checkpoint, volatile) for pair in pairs], spools)
 
     def _check_source_rights(self) -> None:
-        """Read a key of each source as Replay does when it copies by value."""
+        """Read a key of each source as Replay does when it copies by value, and as --verify does."""
         for source in self._sources:
             databases = sorted(self._sizes(source))[:1]
             groups = [(one, list(itertools.islice(self._keys_of(source, one), 1))) for one in databases]
             clock = self._loader.now_ms
             source.ask(functools.partial(RedisServer.fetch_at_offsets, groups=groups or [(0, [])], clock=clock))
+            for database, keys in groups if self._options.verifies and not self._options.merges else ():
+                self._absent(source, database, keys)
 
     def _wait_for_snapshots(self, spools: list[Spool]) -> None:
         self._progress.begin("receiving the snapshot", unit="bytes")
@@ -285,8 +295,16 @@ class Importer:
             cursor, keys = source.ask(page)
             yield from filter(source.owns, keys)
 
-    def _scanned(self) -> Iterator[Batch]:
-        return (batch for _, batch in self._expected("checking", None))
+    def _scanned(self, *, compares: bool) -> Iterator[Batch]:
+        """With `compares`, make every read that a copy by scans makes, at the source and in the cluster."""
+        comparison = self._comparison()
+        for source, batch in self._expected("checking", None):
+            if compares and batch:
+                comparison.differing(batch)
+                self._absent(source, batch[0].database, [batch[0].key])
+            yield batch
+        for source in self._sources if compares else ():
+            source.ask(RedisServer.activity)
 
     def _libraries(self) -> list[bytes]:
         sources = self._sources if self._options.selects_all else []
@@ -417,7 +435,7 @@ class Importer:
         run_ids = {source: self._run_ids(source) for source in self._sources}
         flushes: dict[Source, object] = {source: source.ask(RedisServer.flush_counts) for source in self._sources}
         sizes = {source: sum(self._sizes(source).values()) for source in self._sources}
-        self._loader.check_cluster(self._scanned(), self._libraries())
+        self._loader.check_cluster(self._scanned(compares=True), self._libraries())
         for source in self._sources:
             self._refuse_restart(source, run_ids[source])
             self._refuse_early_flush(source, sizes[source], flushes[source])

@@ -127,19 +127,23 @@ class Loader:
                 " databases, so --replace would leave the keys of the others",
                 "name a node that has them all",
             )
-        if options.replaces and (why := target.cluster.remote_doubt()):
-            raise BackupError(
-                f"{why}, so --replace would leave the keys that only that datacenter has",
-                "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
-            )
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
+        self._check_datacenters()
+        self.check_source: Callable[[], None] = lambda: None
         self.now_ms = target.cluster.now_ms
         self.is_resumed = False
         self.has_begun = False
         """Whether this run has passed its checks, and may have changed keys."""
         self._sample = Sample()
         self._evictions = target.cluster.evictions() if options.writes else {}
+
+    def _check_datacenters(self) -> None:
+        if self.options.replaces and (why := self.target.cluster.remote_doubt()):
+            raise BackupError(
+                f"{why}, so --replace would leave the keys that only that datacenter has",
+                "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
+            )
 
     def _open_checkpoint(self, source: tuple[object, ...]) -> Checkpoint:
         options = self.options
@@ -282,6 +286,10 @@ class Loader:
             )
         if step:
             self._confirm(step)
+            # The rehearsal and the question can take hours, so the state of both sides is checked again.
+            self._check_datacenters()
+            self.check_source()
+            Rehearsal(self.target, verifies=False)  # tests the quorum of every shard
 
     def check_cluster(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
         if found := self.first_key():

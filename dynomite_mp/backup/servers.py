@@ -111,6 +111,14 @@ class RedisServer:
         (reply,) = self.connection.pipeline([("DYNO", "TOPOLOGY")])
         return not is_error(reply) or str(reply).startswith("NOPERM")
 
+    def may_forbid_psync(self) -> bool:
+        """Ask without starting a sync. A user who may not ask about rights is unlikely to have this one."""
+        incomplete, user = self.connection.pipeline([("PSYNC",), ("ACL", "WHOAMI")])
+        if "wrong number of arguments" not in str(incomplete):
+            return True
+        (reply,) = [user] if is_error(user) else self.connection.pipeline([("ACL", "DRYRUN", user, "PSYNC", "?", "-1")])
+        return "permission" in str(reply)
+
     def counted_sizes(self, databases: Iterable[int]) -> dict[int, int]:
         """As `sizes`, but by DBSIZE. A node's INFO can leave out other nodes' keys without an error."""
         found = {}

@@ -170,11 +170,12 @@ def show_up(made: "LocalCluster", seconds: float, where: str) -> None:
 @click.option("--racks", type=COUNT, metavar="N", help="Racks of each datacenter.  [default: as in the first one]")
 @click.option("--nodes", type=COUNT, metavar="N", help="Nodes of each rack.  [default: as in the first one]")
 @click.option("--layout", "layouts", multiple=True, metavar="DC=N,N,...", help="A datacenter: nodes of each rack.")
-def resize(directory: Path | None, **options: Any) -> None:
+@yes_option
+def resize(directory: Path | None, yes: bool, **options: Any) -> None:
     """Add and remove nodes of the running cluster, and move their keys."""
     from dynomite_mp.cli.console import load
-    from dynomite_mp.cli.topology import apply_change, changes_text, request
-    from dynomite_mp.local_cluster.cluster import LocalCluster
+    from dynomite_mp.cli.topology import apply_change, changes_text, cluster_name, follow
+    from dynomite_mp.local_cluster.cluster import LocalCluster, check_deletable
 
     with reported():
         made = LocalCluster.open(directory_of(directory))
@@ -187,7 +188,12 @@ def resize(directory: Path | None, **options: Any) -> None:
         names = {place.name for place in layout.places()}
         contact = next((node for node in made.nodes if node.name in names), made.nodes[0])
         config = load(str(contact.conf_path))
-        members = {row["address"] for row in request(config, "GET", "/topology")["nodes"]}
+        if dropped := [node for node in made.nodes if node.name not in names]:
+            check_deletable(dropped)
+            confirm(f"remove and delete {', '.join(node.name for node in dropped)} in {made.directory}", is_agreed=yes)
+        cluster_name(config)
+        # During an earlier change, a node that has left the map may still have the last copy of its keys.
+        members = {row["address"] for row in follow(config, 0, quiet=False)["nodes"]}
         made.add_nodes(layout, contact)
         added = [node.peer_address for node in made.nodes if node.name in names and node.peer_address not in members]
         removed = [node.peer_address for node in made.nodes if node.name not in names and node.peer_address in members]

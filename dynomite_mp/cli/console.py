@@ -17,6 +17,7 @@ CONF = click.Path(dir_okay=False, path_type=str)
 conf_option = click.option("--conf", "-c", type=CONF, metavar="FILE", help="Configuration file of the node.")
 yes_option = click.option("--yes", "-y", is_flag=True, help="At a terminal, do not ask before deleting or overwriting.")
 FILE = click.Path(exists=True, dir_okay=False)
+CHECKED_AS_SETTINGS = ("conf", "hash_tag")
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -58,15 +59,22 @@ cluster_options = together(
 )  # fmt: skip
 
 
-def refuse_repeated_options(command: click.Command, parent: click.Context, words: list[str]) -> None:
-    """Raise UsageError if an option with one value is repeated, because click would silently use only the last."""
+def refuse_ambiguous_arguments(command: click.Command, parent: click.Context, words: list[str]) -> None:
+    """Raise UsageError for an empty value, and for a repeated option with one value.
+
+    An unset shell variable would select a default or the current directory, and click uses only the last value.
+    """
     context = click.Context(command, parent, command.name, resilient_parsing=True)
-    _, rest, given = command.make_parser(context).parse_args(list(words))
+    values, rest, given = command.make_parser(context).parse_args(list(words))
     for option in given:
         if isinstance(option, click.Option) and not (option.multiple or option.is_flag) and given.count(option) > 1:
             raise click.UsageError(f"{option.opts[0]} can be given only once", context)
+        value = values.get(option.name or "")
+        if option.name not in CHECKED_AS_SETTINGS and "" in (value if isinstance(value, list | tuple) else [value]):
+            name = option.opts[0] if isinstance(option, click.Option) else option.human_readable_name
+            raise click.UsageError(f"{name} is empty", context)
     if rest and isinstance(command, click.Group) and (inner := command.get_command(context, rest[0])):
-        refuse_repeated_options(inner, context, rest[1:])
+        refuse_ambiguous_arguments(inner, context, rest[1:])
 
 
 def load(conf: str | None) -> "Config":

@@ -25,7 +25,7 @@ from dynomite_mp.cli.console import (
     fail,
     load,
     look,
-    refuse_repeated_options,
+    refuse_ambiguous_arguments,
 )
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
@@ -49,17 +49,15 @@ class Commands(click.Group):
         "restore", "tokens", "topology",
     )  # fmt: skip
 
-    with_single_options = (
-        "backup", "export", "home", "import", "recover", "reload", "repair", "restore", "stop", "topology",
-    )  # fmt: skip
-    """Their options select clusters, nodes or keys. Elsewhere, a later option overrides an earlier one."""
+    lenient = ("conf", "events", "hash", "health", "init", "kubernetes", "start", "status", "tokens")
+    """These accept empty values, and a later option overrides an earlier one. A new command is strict by default."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, command, rest = super().resolve_command(ctx, args)
-        if command is not None and name in self.with_single_options and not ctx.resilient_parsing:
-            refuse_repeated_options(command, ctx, rest)
+        if command is not None and name not in self.lenient and not ctx.resilient_parsing:
+            refuse_ambiguous_arguments(command, ctx, rest)
         return name, command, rest
 
     def list_commands(self, ctx: click.Context) -> list[str]:

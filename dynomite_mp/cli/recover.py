@@ -12,9 +12,10 @@ from dynomite_mp.cli.console import conf_option, confirm, fail, load, yes_option
 from dynomite_mp.cli.topology import cluster_name, request
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.node.identity import allow_move, last_start
 from dynomite_mp.node.lock import LockedFile
 from dynomite_mp.node.paths import NodePaths
-from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
+from dynomite_mp.workers.io.log.files import mark_as_copies
 
 if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
@@ -32,21 +33,26 @@ Document = dict[str, Any]
 @click.option("--accept-loss", is_flag=True, help="End the warning that an election has lost writes.")
 @click.option("--restored", is_flag=True,
               help="Before this machine's node starts: its disk was rolled back to a snapshot.")  # fmt: skip
+@click.option("--moved", is_flag=True,
+              help="Before this machine's node starts: it replaces the original of its data_dir.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the state as JSON.")
 @click.option("--wait", "wait_s", default=30.0, show_default=True, metavar="SECONDS", help="How long to wait.")
 @yes_option
 def recover(
     conf: str | None, lost: tuple[str, ...], elect: str | None, accept_loss: bool, restored: bool, as_json: bool,
-    wait_s: float, yes: bool,
+    moved: bool, wait_s: float, yes: bool,
 ) -> None:  # fmt: skip
     """Show stuck shards and topology changes, what they wait for, and what each choice gives up. Then choose."""
     if not all(name.strip() for nodes in (*lost, elect) if nodes is not None for name in nodes.split(",")):
         raise click.UsageError("the name of a node is empty; give HOST or HOST:PORT")
-    if sum(map(bool, (lost, elect, accept_loss, restored))) > 1:
-        raise click.UsageError("give only one of --lost, --elect, --accept-loss and --restored")
+    if sum(map(bool, (lost, elect, accept_loss, restored, moved))) > 1:
+        raise click.UsageError("give only one of --lost, --elect, --accept-loss, --restored and --moved")
     config = load(conf)
     if restored:
         _mark_restored(config)
+        return
+    if moved:
+        _allow_move(config, is_agreed=yes)
         return
     name = cluster_name(config)
     if lost or elect:
@@ -94,14 +100,26 @@ def _mark_restored(config: "Config") -> None:
     paths = NodePaths.of(config)
     try:
         LockedFile.acquire(paths.lock_file)  # held until this process ends
-        shards = [path.parent for path in log_directory(paths.data_dir).glob("*/ballot")]
-        for shard in shards:
-            ShardFiles(shard).mark_as_copy()
+        shards = mark_as_copies(paths.data_dir)
     except (DynomiteError, OSError) as problem:
         fail(str(problem), ExitCode.FAILURE)
     if not shards:
         fail(f"{paths.data_dir} has no replica; check --conf", ExitCode.FAILURE)
     click.echo("start the node; it counts in no clean election until it has caught up")
+
+
+def _allow_move(config: "Config", *, is_agreed: bool) -> None:
+    paths = NodePaths.of(config)
+    if not last_start(paths.data_dir).boot:
+        fail(f"no node has used {paths.data_dir}; check --conf", ExitCode.FAILURE)
+    try:
+        LockedFile.acquire(paths.lock_file)  # held until this process ends
+        confirm(f"give up the writes that only the original of {paths.data_dir} has", is_agreed=is_agreed)
+        mark_as_copies(paths.data_dir)
+        allow_move(paths.data_dir)
+    except (DynomiteError, OSError) as problem:
+        fail(str(problem), ExitCode.FAILURE)
+    click.echo("start this node, and never start the original again")
 
 
 def _wait_text(stuck: Document) -> str:

@@ -65,16 +65,26 @@ def plan(conf: str | None, as_json: bool, **changes: Any) -> None:
 def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: Any) -> None:
     """Make a change, and show its progress. It goes on if this command is interrupted."""
     config, text = load(conf), changes_text(**changes)
-    planned = request(config, "POST", f"/topology/plan/{text}") if changes["remove"] or changes["lost"] else {}
-    if planned.get("changes"):
-        if planned.get("refusal"):  # the cause may end before the order arrives, which nobody has confirmed
-            fail(planned["refusal"], ExitCode.FAILURE)
-        leaving = ", ".join(row["address"] for row in planned["nodes"] if row["action"] in ("leaves", "lost"))
-        keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
-        for warning in planned["warnings"]:
-            click.echo(f"warning: {warning}", err=True)
-        confirm(f"remove {leaving} from {cluster_name(config)}{keys}", is_agreed=yes)
+    if changes["remove"] or changes["lost"]:
+        confirm_removal(config, text, is_agreed=yes)
     apply_change(config, text, as_json=as_json, waits=not no_wait)
+
+
+def confirm_removal(config: "Config", changes: str, *, is_agreed: bool) -> None:
+    def leaving(plan: dict[str, Any]) -> str:
+        return ", ".join(row["address"] for row in plan["nodes"] if row["action"] in ("leaves", "lost"))
+
+    planned = request(config, "POST", f"/topology/plan/{changes}")
+    if not planned.get("changes"):
+        return
+    if planned.get("refusal"):  # the cause may end before the order arrives, which nobody has confirmed
+        fail(planned["refusal"], ExitCode.FAILURE)
+    keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
+    for warning in planned["warnings"]:
+        click.echo(f"warning: {warning}", err=True)
+    confirm(f"remove {leaving(planned)} from {cluster_name(config)}{keys}", is_agreed=is_agreed)
+    if not is_agreed and leaving(request(config, "POST", f"/topology/plan/{changes}")) != leaving(planned):
+        fail("nothing was changed, because other nodes would leave now; run the command again", ExitCode.FAILURE)
 
 
 @topology.command()

@@ -38,16 +38,9 @@ from dynomite_mp.errors import BackupError
 
 LEVELS: Final = ("DC_ONE", "DC_QUORUM", "DC_SAFE_QUORUM", "DC_EACH_SAFE_QUORUM")
 
-
-def checked_pattern(_context: click.Context, _option: click.Parameter, pattern: str | None) -> str | None:
-    if pattern == "":  # as from a shell variable that is not set
-        raise click.BadParameter("the pattern is empty; leave out the option to select all keys")
-    return pattern
-
-
 selection_options = together(
     click.option("--database", type=click.IntRange(0, 15), metavar="N", help="Only the keys of this database."),
-    click.option("--match", metavar="PATTERN", callback=checked_pattern, help="Only the keys that match, as in SCAN."),
+    click.option("--match", metavar="PATTERN", help="Only the keys that match, as in SCAN."),
     click.option("--drop-field-expiries", is_flag=True, help="Make expiring hash fields permanent."),
     work_dir_option,
 )

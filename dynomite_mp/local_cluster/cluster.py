@@ -42,6 +42,7 @@ from dynomite_mp.local_cluster.addresses import CLIENT_PORT, PEER_PORT, STATS_PO
 from dynomite_mp.local_cluster.cluster_map import readdress
 from dynomite_mp.local_cluster.layout import DEFAULTS, NODE_KEYS, Layout, Place, conf_text
 from dynomite_mp.local_cluster.node import POLL_S, STOP_TIMEOUT_S, LocalClusterError, LocalNode
+from dynomite_mp.node.identity import allow_move
 
 UP_TIMEOUT_S = 60.0
 SETTLE_TIMEOUT_S = 10.0
@@ -125,6 +126,7 @@ class LocalCluster:
             moved = {former[place.name]: host for place, host in zip(places, hosts, strict=True)}
             for place in places:
                 readdress(self.directory / place.name / "data", moved)
+                allow_move(self.directory / place.name / "data")
         seeds = {
             place.name: f"{host}:{PEER_PORT}:{place.rack}:{place.datacenter}:{self._token(place)}"
             for place, host in zip(places, hosts, strict=True)
@@ -257,6 +259,7 @@ class LocalCluster:
         With `purge` everything that the cluster has written is removed.
         """
         with exclusively(self.directory):
+            check_deletable(self.nodes if purge else ())
             for node in self.nodes:
                 node.signal(signal.SIGCONT)
                 node.terminate()
@@ -274,7 +277,8 @@ class LocalCluster:
 
     def _purge(self) -> None:
         for node in self.nodes:
-            shutil.rmtree(node.directory)
+            if node.directory.exists():  # an interrupted purge may have deleted it
+                shutil.rmtree(node.directory)
         for path in (launcher_log(self.directory), state_path(self.directory), lock_path(self.directory)):
             path.unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # what somebody else put there stays
@@ -454,6 +458,12 @@ def check_no_strangers(layout: Layout, directory: Path) -> None:
     for place in layout.places():
         if (directory / place.name).exists():
             raise LocalClusterError(f"{directory / place.name} exists already", OTHER_DIRECTORY)
+
+
+def check_deletable(nodes: Iterable[LocalNode]) -> None:
+    for node in nodes:
+        if node.directory.is_symlink():
+            raise LocalClusterError(f"{node.directory} is a link", "stop the cluster, and remove the link first")
 
 
 def row_of(place: Place) -> dict[str, str]:

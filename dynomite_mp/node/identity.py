@@ -6,9 +6,9 @@ Not here: the boot ids of single processes. They combine this boot number with t
 
 import logging
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Self
+from typing import NamedTuple, Self
 
 from dynomite_mp import checked_files
 
@@ -16,6 +16,21 @@ log = logging.getLogger("dynomite_mp.supervisor")
 
 FILE = "node.json"
 INHERITS = "inherits_password"
+
+
+class Location(NamedTuple):
+    """Where a node runs. The host is empty if it is unknown."""
+
+    host: str = ""
+    port: int = 0
+    directory: str = ""
+    """The inode and birth time of data_dir, which no copy of the files has."""
+
+    def has_other_address(self, other: "Location") -> bool:
+        return bool(self.host and other.host) and (self.host, self.port) != (other.host, other.port)
+
+
+NOWHERE = Location()
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,16 +42,38 @@ class NodeIdentity:
     password, because those clients send none."""
     address: str = ""
     """The configured peer address."""
+    location: Location = NOWHERE
+    former: Location = NOWHERE
+    """Its location before a change of address that no peer has confirmed. The original may still be there."""
+    former_boot: int = 0
+    """The last start at `former` that this directory knows."""
+
+    @property
+    def has_moved(self) -> bool:
+        return self.former != NOWHERE
 
     @classmethod
-    def next(cls, data_dir: Path, address: str = "") -> Self:
+    def read(cls, data_dir: Path) -> Self:
+        known = checked_files.read(data_dir / FILE)
+        return cls(
+            int(known["node_id"]), int(known["boot"]), INHERITS in known, str(known.get("address", "")),
+            Location(*known.get("location", ())), Location(*known.get("former", ())), int(known.get("former_boot", 0)),
+        )  # fmt: skip
+
+    def _started_at(self, address: str, location: Location) -> Self:
+        former, boot = (self.former, self.former_boot) if self.has_moved else (self.location, self.boot)
+        if not former.has_other_address(location):
+            former, boot = NOWHERE, 0
+        return replace(self, boot=self.boot + 1, address=address, location=location, former=former, former_boot=boot)
+
+    @classmethod
+    def next(cls, data_dir: Path, address: str = "", location: Location = NOWHERE) -> Self:
         """Load or create the identity for a start, raise its boot number, and save it."""
         path = data_dir / FILE
         try:
-            known = checked_files.read(path)
-            identity = cls(int(known["node_id"]), int(known["boot"]) + 1, INHERITS in known, address)
+            identity = cls.read(data_dir)._started_at(address, location)
         except (OSError, ValueError, KeyError, TypeError) as problem:
-            identity = cls(secrets.randbits(63) | 1, 1, inherits_password=True, address=address)
+            identity = cls(secrets.randbits(63) | 1, 1, inherits_password=True, address=address, location=location)
             if path.exists():
                 kept = checked_files.move_away(path, data_dir)
                 log.error("%s is damaged (%s), and is kept in %s; the node takes a new id", path, problem, kept)
@@ -45,12 +82,25 @@ class NodeIdentity:
 
     def write(self, data_dir: Path) -> None:
         content = {"node_id": self.node_id, "boot": self.boot} | ({INHERITS: True} if self.inherits_password else {})
-        checked_files.write(data_dir / FILE, content | {"address": self.address})
+        move = {"location": self.location, "former": self.former, "former_boot": self.former_boot}
+        checked_files.write(data_dir / FILE, {**content, "address": self.address, **move})
 
 
-def last_address(data_dir: Path) -> str:
-    """Return the peer address of the last start in this directory, or "" if it is unknown."""
+def last_start(data_dir: Path) -> NodeIdentity:
+    """Return the identity of the last start in this directory. Its boot number is 0 if it is unknown."""
     try:
-        return str(checked_files.read(data_dir / FILE).get("address", ""))
-    except (OSError, ValueError):
-        return ""  # `NodeIdentity.next` creates the file, or reports the damage
+        return NodeIdentity.read(data_dir)
+    except (OSError, ValueError, KeyError, TypeError):
+        return NodeIdentity(0, 0)  # `NodeIdentity.next` creates the file, or reports the damage
+
+
+def confirm_move(data_dir: Path) -> None:
+    """Record that the running node is the member. Raise OSError."""
+    if (last := last_start(data_dir)).has_moved:
+        replace(last, former=NOWHERE, former_boot=0).write(data_dir)
+
+
+def allow_move(data_dir: Path) -> None:
+    """Let a stopped node be the member wherever it starts next. Raise OSError."""
+    if (last := last_start(data_dir)).boot:
+        replace(last, location=NOWHERE, former=NOWHERE, former_boot=0).write(data_dir)

@@ -34,6 +34,7 @@ from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import LIBRARIES_FILE, NodePaths, UnusableDirectory, link_directory
 from dynomite_mp.supervisor import checks
 from dynomite_mp.supervisor.listeners import Listeners
+from dynomite_mp.supervisor.location import next_identity
 from dynomite_mp.supervisor.notify import Notifier
 from dynomite_mp.supervisor.process import raise_file_limit
 from dynomite_mp.workers.cluster_view import MAP_FILE
@@ -136,7 +137,7 @@ def prepare(options: StartOptions) -> Boot:
         _link_runtime_dir(config)
         _heal_files(boot.paths.data_dir)
         stored_phase.prepare(boot.paths.data_dir, is_pinned=not config.has_log)
-        boot.identity = NodeIdentity.next(boot.paths.data_dir, str(config.advertise or config.dyn_listen))
+        boot.identity = next_identity(config, boot.paths.data_dir)
         users_in_force.begin(config, inherits_password=boot.identity.inherits_password)
         sweep_slabs()
         boot.listeners.bind(config.stats_listen, config.io_workers, peer_workers=1)

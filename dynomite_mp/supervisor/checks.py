@@ -18,7 +18,7 @@ from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.membership.view import configured_topology
-from dynomite_mp.node.identity import last_address
+from dynomite_mp.node.identity import last_start
 from dynomite_mp.node.paths import NodePaths
 from dynomite_mp.node.user_file import read_users
 from dynomite_mp.replication.moves.ports import Stored
@@ -66,7 +66,8 @@ def _check_owner(config: Config, topology: Topology, stored: Stored, data_dir: P
         return
     address = str(Address(owner.host, owner.port))
     # Behind NAT or a DNS name, the configured address has never been the stored one.
-    has_moved = address == last_address(data_dir) and address not in (str(config.advertise), str(config.dyn_listen))
+    configured = str(config.advertise), str(config.dyn_listen)
+    has_moved = address == last_start(data_dir).address and address not in configured
     is_overruled = len(nodes) > 1 and (stored.map is not None or set(owner.tokens) != set(topology.local.tokens))
     if has_moved and (is_overruled or config.join):
         raise TopologyError(

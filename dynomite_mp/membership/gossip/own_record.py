@@ -44,6 +44,10 @@ class Identity:
     state: NodeState = NodeState.JOINING
     incarnation: int = 0
     """A process that starts again within one boot begins above all incarnations of its predecessor."""
+    former_address: Address | None = None
+    """Where its data_dir was used before, if no peer has confirmed the move."""
+    unknown_boot: int = 0
+    """From this boot on, the node at `former_address` may have writes that this data_dir lacks."""
 
 
 class OwnRecord:
@@ -54,6 +58,8 @@ class OwnRecord:
             identity.node_id, identity.boot, identity.incarnation, Liveness.ALIVE, identity.state, identity.incarnation
         )
         self.member = Member(update, identity.profile, now_ms)
+        self._identity = identity
+        self._is_clone = False
         self.joined = False
         self.leaving = False
         self.rival = 0
@@ -81,7 +87,7 @@ class OwnRecord:
 
     @property
     def is_duplicate(self) -> bool:
-        return self.has_holder_answered and not self.has_map
+        return (self.has_holder_answered or self._is_clone) and not self.has_map
 
     # -- announcing and changing ---------------------------------------------------------------------------------------
 
@@ -170,6 +176,10 @@ class OwnRecord:
         """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
         """
         member = self.member
+        if self._is_original(update):
+            self._is_clone = True
+            self._meet_twin(update)
+            return
         prevails = self._prevails(update)
         if update.profile is not None and update.profile.place == member.profile.place:
             self._keep_claim(update.profile.claim)
@@ -199,6 +209,13 @@ class OwnRecord:
             health.adjust(+1)
             self._post.figures.refutations += 1
             self._post.event(Happened.REFUTED, member, f"{update.liveness.name.lower()} by {update.by:x}")
+
+    def _is_original(self, update: Update) -> bool:
+        """Whether this node is a clone of that member, which keeps its place even while it is down."""
+        is_accepted = self.has_map or (self.announced and self.member.profile.claim >= ASKED_CLAIM)
+        if is_accepted or update.profile is None or update.liveness is Liveness.LEFT:
+            return False
+        return update.profile.address == self._identity.former_address and update.boot >= self._identity.unknown_boot
 
     def _prevails(self, update: Update) -> bool:
         """Whether a record with this node's id names another address, and takes precedence over this node's own."""

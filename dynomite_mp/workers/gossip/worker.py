@@ -31,6 +31,7 @@ from dynomite_mp.membership.gossip.own_record import Identity
 from dynomite_mp.membership.gossip.post import Event, Happened
 from dynomite_mp.membership.gossip.record import Profile
 from dynomite_mp.membership.gossip.seeds import SeedList
+from dynomite_mp.node.identity import last_start
 from dynomite_mp.protocol.dnode.introduction import ClusterIdentity, Refusal
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
@@ -101,6 +102,15 @@ class GossipWorker(Worker):
         elif config.tokens and config.tokens != own.profile.tokens:
             sockets.set_profile(replace(own.profile, tokens=config.tokens))
 
+    def _identity(self, profile: Profile, state: NodeState) -> Identity:
+        context, start = self.context, last_start(self.context.data_dir)
+        identity, former = Identity(context.node_id, context.boot_id, profile, state), start.former
+        if not start.has_moved:
+            return identity
+        is_copy = former.directory != start.location.directory
+        unknown_boot = 0 if is_copy else replace(context, node_boot=start.former_boot + 1, boot=0).boot_id
+        return replace(identity, former_address=(former.host, former.port), unknown_boot=unknown_boot)
+
     async def _open(self, state: NodeState) -> None:
         config = self._mapped_config()
         base = SeedList(config.dyn_seeds)
@@ -108,7 +118,7 @@ class GossipWorker(Worker):
         advertise = (config.advertise.host, config.advertise.port) if config.advertise else None
         profile = profile_of(config, await advertised(listen, advertise, base))
         settings = GossipSettings(
-            Identity(self.context.node_id, self.context.boot_id, profile, state),
+            self._identity(profile, state),
             listen,
             secure=config.secure_server_option,
             gossips=config.enable_gossip,

@@ -284,6 +284,8 @@ class PeerLink:
             return
         if self.verdict in (Verdict.PENDING, Verdict.DUPLICATE):  # this node must not vote or confirm for the member
             raise Refusal(f"it knows another process as this member, at {profile.member_address}")
+        if SECURITY.has_moved and self.verdict is Verdict.UNKNOWN:
+            raise Refusal("it has not yet reached this node at its new address")
         if why := difference(SECURITY.placement, profile) or database_conflict(SECURITY.databases, profile):
             raise Refusal(why)
 

@@ -131,3 +131,28 @@ def test_a_cluster_with_a_stopped_shard_replaces_nothing(node, monkeypatch):
         other.nodes[1].stop()
         assert "the source" in fails(*command)
     assert node.call("GET", "key") == b"1"
+
+
+@pytest.mark.parametrize("how", ["--dry-run", "--until-idle=0"])
+def test_a_source_that_refuses_a_read_of_the_copy_costs_no_key(node, how):
+    node.call("SET", "kept", 1)
+    with rdb_values.server(None) as store, rdb_values.connect(store) as link:
+        rdb_values.run(link, [("SET", "key", 1), ("ACL", "SETUSER", "default", "-psync", "-exists")])
+        assert "NOPERM" in fails("import", url_of(store), "--replace", how, *at(node))
+    assert node.call("GET", "kept") == b"1"
+
+
+def test_a_user_who_may_not_read_the_cluster_deletes_nothing(source):
+    with running_node() as node:
+        node.call("SET", "kept", 1)
+        assert node.call("ACL", "SETUSER", "default", "-dump") == b"OK"
+        assert "NOPERM" in fails("import", url_of(source[0]), "--replace", "--until-idle", 0, *at(node))
+        assert node.call("GET", "kept") == b"1"
+
+
+def test_a_source_that_loses_its_primary_during_the_checks_costs_no_key(node, source, monkeypatch):
+    store, link = source
+    node.call("SET", "kept", 1)
+    after(monkeypatch, Loader, "_rehearse", lambda: link.call("REPLICAOF", store.host, store.port))
+    assert "not connected" in fails("import", url_of(store), "--replace", "--until-idle", 0, *at(node))
+    assert node.call("GET", "kept") == b"1"

@@ -5,6 +5,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,10 @@ from dynomite_mp.enums import ExitCode
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.local_cluster.cluster import LocalCluster
 from dynomite_mp.local_cluster.layout import Layout
-from dynomite_mp.node.identity import NodeIdentity
+from dynomite_mp.node.identity import NodeIdentity, last_start
 from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.gossip import address_changes
+from dynomite_mp.workers.io.log.files import identity_of
 from tests.kit.admin_port import document, get
 from tests.kit.nodes import PEER_PORT, seed_line, wait_for
 from tests.kit.scenarios import moves
@@ -85,6 +87,41 @@ def test_a_clone_that_starts_first_gives_way_to_the_member(nodes, last_address, 
     assert refuses_keys(clone)
     write_at(member)
     assert DUPLICATE not in member.log() + peer.log()
+
+
+def test_a_clone_without_peers_serves_only_on_the_operators_word(nodes):
+    _, peer, clone = cloned(nodes, {"r1": 1, "r2": 1})
+    peer.stop()
+    for _ in range(2):  # a restart must not make the address its own
+        assert refuses_keys(clone.start())
+        clone.stop()
+    assert clone.command("recover", "--moved", "--conf", str(clone.conf_path)).returncode == 0
+    write_at(clone.start())
+
+
+@pytest.mark.parametrize("is_image", [False, True])
+def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
+    member, peer, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
+    if is_image:  # it keeps the inodes, so only the member's later start tells
+        last = last_start(data := clone.directory / "data")
+        replace(last, location=last.location._replace(directory=str(identity_of(data)))).write(data)
+        seen = peer.log().count(up := f"{member.host}:{PEER_PORT}: up")
+        member.start()
+        wait_for(lambda: peer.log().count(up) > seen, 30, "the gossip about that start")
+        member.stop()
+    clone.start().logged("has this node's id", 30)
+    assert refuses_keys(clone)
+    write_at(member.start())
+    assert refuses_keys(clone)
+
+
+def test_a_node_moves_to_another_address_with_its_disk(nodes):
+    member, _, moved = cloned(nodes, {"r1": 1, "r2": 1}, enable_gossip=True, write_consistency="DC_QUORUM")
+    shutil.rmtree(moved.directory / "data")
+    (member.directory / "data").rename(moved.directory / "data")
+    write_at(moved.start())
+    moved.logged("counts in no clean election")  # the disk could be an older image
+    wait_for(lambda: not last_start(moved.directory / "data").has_moved, 30, "the stored address")
 
 
 def test_the_default_runtime_dir_of_earlier_releases_leads_to_the_datastore(nodes):
@@ -183,6 +220,7 @@ def test_a_copy_of_the_cluster_with_one_original_seed_changes_no_key(nodes):
     wait_for(lambda: copies[0].call("SET", "key1", "copy") == b"OK", 30, "a write at the copy")
     files = [copy.directory / "data" / address_changes.FILE for copy in copies]
     wait_for(lambda: all(len(checked_files.read(file)["counts"]) == 3 for file in files), 30, "the stored counts")
+    wait_for(lambda: not any(last_start(file.parent).has_moved for file in files), 30, "the stored addresses")
     for copy in copies:
         copy.stop()
     members[0].stop()

@@ -32,4 +32,4 @@ def test_the_question_names_what_a_topology_change_gives_up(monkeypatch, topolog
 @pytest.mark.parametrize("words", [("--lost", ""), ("--lost", f"{NODE},"), ("--elect", "")])
 def test_an_empty_name_is_a_usage_error(words):
     result = CliRunner().invoke(commands, ["recover", *words, "--conf", __file__])
-    assert result.exit_code == 2 and "the name of a node is empty" in result.stderr
+    assert result.exit_code == 2 and " is empty" in result.stderr

@@ -45,6 +45,14 @@ def log_directory(data_dir: Path) -> Path:
     return data_dir / "log"
 
 
+def mark_as_copies(data_dir: Path) -> int:
+    """Have each replica of a stopped node doubt its files, and return their number. Raise OSError."""
+    shards = [path.parent for path in log_directory(data_dir).glob("*/ballot")]
+    for shard in shards:
+        ShardFiles(shard).mark_as_copy()
+    return len(shards)
+
+
 def shards_in(directory: Path) -> list[str]:
     """The log's folder has a common name, so it may also hold other programs' files. Those are never deleted."""
     return [path.name for path in directory.glob("*") if path.is_dir() and SHARD_NAME.fullmatch(path.name)]
@@ -73,7 +81,7 @@ class ShardFiles:
     @property
     def is_copy(self) -> bool:
         path = self._directory / "identity"
-        return path.exists() and unsealed(content_of(path)) != _identity_of(path)
+        return path.exists() and unsealed(content_of(path)) != identity_of(path)
 
     def claim(self) -> None:
         """A new file at every start tells apart even an earlier copy that was written over the old one."""
@@ -81,7 +89,7 @@ class ShardFiles:
         try:
             self.note_clock(self.noted_clock_ms)  # a full disk could not create that file
             with fresh.open("wb") as file:
-                file.write(sealed(_identity_of(fresh)))
+                file.write(sealed(identity_of(fresh)))
                 file.flush()
                 sync_file(file.fileno(), only_data=True)
             fresh.replace(self._directory / "identity")
@@ -150,7 +158,7 @@ class ShardFiles:
             self._changes.close()
 
 
-def _identity_of(path: Path) -> tuple[int, ...]:
+def identity_of(path: Path) -> tuple[int, ...]:
     """Return the inode, and the birth time if the file system keeps one. Python's `stat` has no birth time on Linux."""
     found, statx = ctypes.create_string_buffer(STATX.size), getattr(ctypes.CDLL(None), "statx", None)
     has_failed = statx is None or statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, found)

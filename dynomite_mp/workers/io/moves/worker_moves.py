@@ -14,6 +14,7 @@ from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
+from dynomite_mp.node.identity import confirm_move, last_start
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
@@ -27,7 +28,7 @@ from dynomite_mp.workers.io.moves.service import NO_MEMBER, OPEN, MoveService
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
-from dynomite_mp.workers.links.peer_link import ANSWER_S, MEMBER_BACKOFF_MS, PeerLink
+from dynomite_mp.workers.links.peer_link import ANSWER_S, BACKOFF_MAX_MS, MEMBER_BACKOFF_MS, PeerLink
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import ACCESS
 
@@ -90,6 +91,8 @@ class WorkerMoves:
         self._views = views
         self._context = context
         SECURITY.instance = Instance(context.run_id, context.node_id)
+        SECURITY.has_moved = last_start(context.data_dir).has_moved
+        self._records_move = SECURITY.has_moved and context.index == 0
         self._placement = PlacementWatch(self._has_keys, self._has_used_datastore, self._follow_placement)
         self._began_s = time.monotonic()
         self._identifying: asyncio.Task[None] | None = None
@@ -124,7 +127,8 @@ class WorkerMoves:
         links = list(links)
         if self._keeper is not None:
             self._keeper.swap(topology, links)
-        self._placement.swap(topology, links, is_member=self._views.is_member)
+        had_peers = len(self._views.stored.pinned) > 1
+        self._placement.swap(topology, links, is_member=self._views.is_member, had_peers=had_peers)
         self._follow_placement()
 
     def _stored(self) -> Stored:
@@ -158,7 +162,8 @@ class WorkerMoves:
 
     async def _await_verdict(self) -> None:
         """Return when a peer has accepted or refused this node, or none answers. A used data_dir may be a copy."""
-        end_s = time.monotonic() + VERDICT_S
+        redial_s = 2 * BACKOFF_MAX_MS / 1000 if SECURITY.has_moved else 0  # a peer reconnects, and then this node
+        end_s = time.monotonic() + VERDICT_S + redial_s
         while self._context.node_boot > 1 and self._placement.awaits_verdict and time.monotonic() < end_s:
             await asyncio.sleep(POLL_S)
 
@@ -181,7 +186,7 @@ class WorkerMoves:
         """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones."""
         has_other_hashing = self._keeper is not None and self._keeper.has_other_hashing
         may_share = self.shares_datastore or self._check.is_pending or self._placement.is_duplicate
-        self._logs.suspend(may_share or has_other_hashing)
+        self._logs.suspend(may_share or has_other_hashing or self._placement.may_be_clone)
 
     def _follow_placement(self) -> None:
         is_outvoted = bool(self._placement.objection)
@@ -204,6 +209,12 @@ class WorkerMoves:
 
     def on_link(self, link: PeerLink) -> None:
         self._placement.on_link(link)
+        if self._records_move and not SECURITY.has_moved:
+            try:
+                confirm_move(self._context.data_dir)
+                self._records_move = False
+            except OSError as problem:
+                log.warning("the new address cannot be stored, so the next start waits for a peer again: %s", problem)
         self._refresh_profile()
         if self._keeper is not None:
             self._keeper.service.on_link(link)

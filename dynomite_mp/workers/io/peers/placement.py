@@ -24,6 +24,12 @@ from dynomite_mp.workers.links.security import SECURITY
 
 log = logging.getLogger("dynomite_mp.io")
 
+MAY_BE_CLONE = (
+    "this node serves no keys until a peer reaches it, because its data_dir was last used at another address; if this"
+    " machine is a clone, give it an empty data_dir. If the original is gone for good, update the peers' dyn_seeds, or"
+    " stop this node and run dynomite-mp recover --moved"
+)
+
 
 class PlacementWatch:
     """`has_keys()` tells whether keys are stored by this node's placement, and `has_used()` whether it has stored any
@@ -34,7 +40,8 @@ class PlacementWatch:
     ) -> None:
         self.objection = ""
         """Why this node must not serve keys."""
-        self.shares_datastore = self.is_duplicate = False
+        self.shares_datastore = self.is_duplicate = self.may_be_clone = False
+        self._has_peers = False
         self._has_keys, self._has_used, self._on_change = has_keys, has_used, on_change
         self._links: list[PeerLink] = []
         self._datastore = ""
@@ -49,6 +56,8 @@ class PlacementWatch:
     @property
     def awaits_verdict(self) -> bool:
         """Whether no peer has accepted this node yet, and one may still find it to be a duplicate."""
+        if self.may_be_clone:
+            return not self.is_duplicate
         if self.objection or any(link.times_up for link in self._links):
             return False
         return not self.has_tried_peers or any(link.verdict is Verdict.PENDING for link in self._links)
@@ -81,9 +90,9 @@ class PlacementWatch:
         SECURITY.databases = SECURITY.databases._replace(leaves_others=last_database >= SECURITY.databases.served)
         self._judge()
 
-    def swap(self, topology: Topology, links: Iterable[PeerLink], *, is_member: bool) -> None:
+    def swap(self, topology: Topology, links: Iterable[PeerLink], *, is_member: bool, had_peers: bool) -> None:
         local, self._links = topology.local, [link for link in links if link.index == 0]
-        self._address = local.address
+        self._address, self._has_peers = local.address, is_member and (had_peers or bool(self._links))
         is_sharded = any(len(rack.nodes) > 1 for dc in topology.datacenters for rack in dc.racks)
         told = local.address, place_of(local) if is_member else "", SECURITY.placement, is_sharded
         member = member_of(local) if is_member else ""
@@ -99,6 +108,9 @@ class PlacementWatch:
     def on_link(self, link: PeerLink) -> None:
         """Disconnect other instances of a member that has just been reached. They get a verdict when they reconnect."""
         if link.index == 0 and link.is_up:
+            if SECURITY.has_moved:  # the link is up only if that peer has reached this node, or gives no verdicts
+                SECURITY.has_moved = False
+                self._judge()
             for gate in [one for one in SECURITY.links if isinstance(one, PeerGate) and one.conn.fd >= 0]:
                 if _leads_to(link, gate.caller) and _verdict(link, gate.caller) is Verdict.PENDING:
                     asyncio.get_running_loop().call_soon(gate.conn.close)
@@ -122,6 +134,7 @@ class PlacementWatch:
         SECURITY.first_foreign_database = first_foreign_database(SECURITY.databases, peers)
         objection = ""
         was_duplicate, self.is_duplicate = self.is_duplicate, is_duplicate([link.verdict for link in self._links])
+        was_unconfirmed, self.may_be_clone = self.may_be_clone, SECURITY.has_moved and self._has_peers
         if self.is_duplicate:
             peer = next(link for link in self._links if link.verdict is Verdict.DUPLICATE)
             assert peer.profile is not None
@@ -154,9 +167,11 @@ class PlacementWatch:
                 f" keys: {database_conflict(SECURITY.databases, other)}; give all nodes the same setting, and restart"
                 " this one"
             )
+        elif self.may_be_clone:
+            objection = MAY_BE_CLONE
         is_shared = bool(user) or self._cluster is not None
-        before = bool(self.objection), self.shares_datastore, was_duplicate
-        if (bool(objection), is_shared, self.is_duplicate) != before:
+        before = bool(self.objection), self.shares_datastore, was_duplicate, was_unconfirmed
+        if (bool(objection), is_shared, self.is_duplicate, self.may_be_clone) != before:
             self.objection, self.shares_datastore = objection, is_shared
             log.log(logging.ERROR if objection else logging.INFO, "%s", objection or "this node serves keys again")
             self._on_change()
@@ -169,7 +184,7 @@ def _leads_to(link: PeerLink, caller: Instance) -> bool:
 
 
 def _verdict(link: PeerLink, caller: Instance) -> Verdict:
-    if not link.is_up:
+    if not link.is_up and link.instance.run_id != caller.run_id:  # two nodes that have moved refuse their first links
         return Verdict.UNKNOWN
     return verdict_on(caller, link.instance, has_answered=caller.run_id in link.duplicates)
 

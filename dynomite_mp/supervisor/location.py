@@ -1,0 +1,33 @@
+"""Notices at a start that data_dir was last used at another address, so that it may be a clone's."""
+
+import logging
+from pathlib import Path
+
+from dynomite_mp.config.reading import Config
+from dynomite_mp.membership.gossip.record import is_wildcard
+from dynomite_mp.membership.profiles import is_name
+from dynomite_mp.node.identity import Location, NodeIdentity
+from dynomite_mp.workers.gossip.sockets import own_address_towards
+from dynomite_mp.workers.io.log.files import identity_of, mark_as_copies
+
+log = logging.getLogger("dynomite_mp.supervisor")
+
+
+def next_identity(config: Config, data_dir: Path) -> NodeIdentity:
+    address = config.advertise or config.dyn_listen
+    host = _source_address(config) if is_wildcard(address.host) else address.host
+    location = Location(host, address.port or config.dyn_listen.port, str(identity_of(data_dir)))
+    identity = NodeIdentity.next(data_dir, str(address), location)
+    if identity.has_moved:
+        mark_as_copies(data_dir)  # a disk image keeps the inodes, and lacks what the original has acknowledged since
+    return identity
+
+
+def _source_address(config: Config) -> str:
+    """Return this machine's address towards the seeds, or "". A start does not wait for DNS."""
+    for host in (seed.address.host for seed in config.dyn_seeds if not is_name(seed.address.host)):
+        try:
+            return own_address_towards(host)
+        except OSError as problem:
+            log.info("this machine has no route to the seed %s: %s", host, problem)
+    return ""
