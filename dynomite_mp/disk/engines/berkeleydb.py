@@ -15,6 +15,7 @@ from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
 
 ROWS_AT_ONCE: Final = 64
+CACHE_BYTES_LEAST: Final = 1 << 20  # with only a few pages, a write sleeps until one of them is free
 PARTS: Final = db.DB_INIT_MPOOL | db.DB_INIT_LOG | db.DB_INIT_TXN | db.DB_PRIVATE | db.DB_THREAD
 
 
@@ -28,7 +29,7 @@ class Opened:
         options.engine_directory.mkdir(mode=0o700, exist_ok=True)
         self._door, self._turn = threading.Lock(), threading.Lock()
         self._home = db.DBEnv()
-        self._home.set_cachesize(*divmod(options.cache_bytes // 16, 1 << 30), 1)
+        self._home.set_cachesize(*divmod(max(options.cache_bytes // 16, CACHE_BYTES_LEAST), 1 << 30), 1)
         self._home.log_set_config(db.DB_LOG_AUTO_REMOVE, True)
         self._home.set_lg_bsize(1 << 20)
         self._home.open(str(options.engine_directory), db.DB_CREATE | db.DB_RECOVER | PARTS, 0o600)
