@@ -212,10 +212,10 @@ def chosen_engines(argv: Sequence[str], title: str) -> tuple[list[str], bool]:
     """For a script: those that it is to try, and whether its short form is wanted."""
 
     parser = argparse.ArgumentParser(description=title)
-    parser.add_argument("--engines", default=",".join(ENGINES), metavar="NAME,NAME")
+    parser.add_argument("--engines", metavar="NAME,NAME", help="default: all, or with --short lmdb,rocksdb")
     parser.add_argument("--short", action="store_true")
     options = parser.parse_args(argv)
-    engines = options.engines.split(",")
+    engines = (options.engines or ("lmdb,rocksdb" if options.short else ",".join(ENGINES))).split(",")
     if missing := [lacks(engine) for engine in engines if lacks(engine)]:
         parser.error(f"name other engines, or: {'; '.join(missing)}")
     return engines, options.short
