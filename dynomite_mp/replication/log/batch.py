@@ -90,8 +90,9 @@ class Batch:
 
     def meets(self, overwrites: Sequence[Write], origin: int) -> bool:
         """Whether another origin's request may write one of those keys."""
-        has_others = len(self.origins) > (origin in self.origins)
-        return has_others and bool(self.journal.among(as_writes(overwrites).keys_of(OVERWRITE)))
+        if len(self.origins) <= (origin in self.origins):
+            return False
+        return self.journal.has(ALL_KEYS) or bool(self.journal.among(as_writes(overwrites).keys_of(OVERWRITE)))
 
     def admits(self, work: Work) -> bool:
         """A connection speaks one protocol version at a time, and a watch must see the writes before it."""

@@ -53,7 +53,7 @@ from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, repeated_deadlines
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
 from dynomite_mp.replication.log.slow_requests import SlowRequests
@@ -307,7 +307,7 @@ class Batches:
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if later:
-            writes = self._later.on_top(writes, acknowledged, later, losing, has_targets)
+            writes, copies = self._later.on_top(writes, acknowledged, later, losing, has_targets)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         if losing or later:
@@ -316,9 +316,8 @@ class Batches:
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
         if later:
-            keys = set(_keys_of(request.payload))
-            writes = [write for write in writes if write[KEYS][0] in keys]  # an earlier EXPIRE of a target is void
-            for again, asked_us in repeated_deadlines(self._env, self._executor, origin, writes, later):
+            repeated = self._later.repeated_deadlines(self._env, self._executor, origin, writes, later, copies)
+            for again, asked_us in repeated:
                 if batch.admits(again):
                     batch.add(again, origin, request.number, asked_us, BLIND_REPLY, AT_ONE)
         return True

@@ -9,14 +9,26 @@ that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 import logging
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Executor
 from dynomite_mp.datastore.work import Work
-from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, KEYS, KIND, OVERWRITE, Operation, Write, entry_of
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DATABASE,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    Operation,
+    Write,
+    entry_of,
+)
 from dynomite_mp.protocol.log.messages import WRITE
 from dynomite_mp.protocol.log.records import Asked, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
@@ -30,6 +42,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 KEPT_US: Final = 1_000_000
 NO_KEYS: Final = Keys()
+Copies = dict[bytes, list[tuple[int, Write]]]
+"""By target: each RENAME or COPY that has brought a late value there, with its time, oldest first."""
 
 
 class Transaction(NamedTuple):
@@ -137,11 +151,15 @@ class LaterWrites:
                 yield from entry_of(packed).operations
 
     def targets_of(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
-        """Return the keys to which those transactions rename or copy one of these keys."""
+        """Return the keys to which those transactions rename or copy one of these keys, also through other keys."""
         later = [one for one in later if len(one.keys) != 1 or one.keys.has(ALL_KEYS)]
         writes = (write for *_, effects, _ in self._operations(later) for write in effects if len(write[KEYS]) > 1)
         sources = set(keys)
-        return {one[KEYS][1] for one in filter(self._copy.datastore.copies_key, writes) if one[KEYS][0] in sources}
+        targets: set[bytes] = set()
+        for copying in filter(self._copy.datastore.copies_key, writes):
+            if copying[KEYS][0] in sources or copying[KEYS][0] in targets:
+                targets.add(copying[KEYS][1])
+        return targets
 
     def through_renames(
         self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites
@@ -159,7 +177,7 @@ class LaterWrites:
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
         has_targets: bool,
-    ) -> list[Write]:  # fmt: skip
+    ) -> tuple[list[Write], Copies]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, if its database was flushed later, or if its key is among `losing`.
 
@@ -168,7 +186,8 @@ class LaterWrites:
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
         histories = {write[KEYS][0]: [(acknowledged.earliest_us, write)] for write in writes}
         if not has_targets and losing.issuperset(histories):
-            return []
+            return [], {}
+        copies: Copies = {}
         copied_us: dict[bytes, int] = {}  # by target
         flushed: set[int] = set()
         for origin, _, when, reply, effects, _ in self._operations(later):
@@ -190,6 +209,7 @@ class LaterWrites:
                     target = whole[KEYS][1]
                     histories[target] = [(at, datastore.for_key(one, target)) for at, one in source]
                     copied_us[target] = max(when, source[-1][0] + 1)
+                    copies[target] = [*copies.get(whole[KEYS][0], ()), (when, whole)]
         found: list[Write] = []
         for key, ((timestamp, overwrite), *others) in histories.items():
             if (key in copied_us or key not in losing) and overwrite[DATABASE] not in flushed:
@@ -197,20 +217,44 @@ class LaterWrites:
                 for when, part in others:
                     rules.note(when, part, False)
                 found += (rules.merge(timestamp, overwrite, 0, now_ms) or ()) if others else [overwrite]
-        return found
+        return found, copies
+
+    def repeated_deadlines(
+        self, env: Environment, executor: Executor, origin: int, writes: Sequence[Write], later: Sequence[Transaction],
+        copies: Copies,
+    ) -> Iterator[tuple[Work, int]]:  # fmt: skip
+        """Yield each EXPIRE or PERSIST that has overtaken one of these overwrites without effect, with its time."""
+        sets_deadline, commands = env.commands.sets_deadline, list(_unlogged_commands(later, origin))
+        places = [at for at, one in enumerate(commands) if sets_deadline(one[0])]
+        if not places:
+            return
+        # A change of the deadline that is in the log has found the key, so it is the later one.
+        changed = {write[KEYS][0] for write in writes if sets_deadline(write[COMMAND])}
+        holders: dict[bytes, list[tuple[bytes, range]]] = {}
+        for key in sorted({write[KEYS][0] for write in writes} - changed):
+            for name, span in _names_of(key, copies.get(key, ()), commands):
+                holders.setdefault(name, []).append((key, span))
+        for at in places:
+            command, asked_us = commands[at]
+            names = executor.prepare(command, 2, asked_us // 1000).keys
+            for key, span in holders.get(names[0], ()) if names else ():
+                if at in span:
+                    again = self._copy.datastore.for_key((MODIFY, 0, (names[0],), command, b"", 0), key)
+                    yield executor.prepare(again[COMMAND] or command, 2, asked_us // 1000), asked_us
 
 
-def repeated_deadlines(
-    env: Environment, executor: Executor, origin: int, writes: Sequence[Write], later: Sequence[Transaction]
-) -> Iterator[tuple[Work, int]]:
-    """Yield each EXPIRE that has overtaken one of these overwrites and has found no key, with its time."""
-    sets_deadline = env.commands.sets_deadline
-    for command, asked_us in _unlogged_commands(later, origin):
-        if sets_deadline(command) and (again := executor.prepare(command, 2, asked_us // 1000)).keys:
-            own = [write for write in writes if write[KEYS][0] == again.keys[0]]
-            # A change of the deadline that is in the log has found the key, so it is the later one.
-            if own and not any(sets_deadline(write[COMMAND]) for write in own):
-                yield again, asked_us
+def _names_of(
+    key: bytes, copies: Sequence[tuple[int, Write]], commands: Sequence[tuple[bytes, int]]
+) -> Iterator[tuple[bytes, range]]:
+    """Yield each name that the key's value has had, with the places of the commands that certainly ran meanwhile."""
+    start = 0
+    for when, write in copies:
+        first, end = bisect_left(commands, when, key=itemgetter(1)), bisect_right(commands, when, key=itemgetter(1))
+        if same := [at for at in range(first, end) if commands[at][0] == write[COMMAND]]:
+            first, end = same[0], same[-1]
+        yield write[KEYS][0], range(start, first)
+        start = end
+    yield key, range(start, len(commands))
 
 
 def _unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:

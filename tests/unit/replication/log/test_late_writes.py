@@ -77,6 +77,63 @@ def test_the_value_follows_a_later_rename(commands, values, remote):
     assert (remote_differences if remote else differences)(world) == []
 
 
+@pytest.mark.parametrize(("command", "value"), [("SET u 8", b"8"), ("INCR u", b"6"), ("DEL u", None)])
+def test_writes_after_two_renames_in_one_entry_stay(command, value):
+    world = started()
+    leader, first, second, _ = overtake(world, "old", [])
+    first.kill()
+    calls, keys, replies = [request(b"RENAME", b"k", b"t"), request(b"RENAME", b"t", b"u")], [b"k", b"t", b"u"], []
+    second.ask(transactions.wrap(keys, transactions.PLAIN, calls), keys, True, AT_MAJORITY, Asker(replies.append))
+    assert world.run(3, lambda: replies)
+    ask(second, *command.split())
+    world.run(3)
+    first.start()
+    settle(world)
+    assert (stored(leader, "u"), differences(world)) == (value, [])
+
+
+PERSISTS = {
+    "PERSIST k; RENAME k t": False,
+    "RENAME k t; PERSIST t": False,
+    "RENAME k u; PERSIST u; RENAME u t": False,
+    "PERSIST t; RENAME k t": True,
+    "RENAME k t; PERSIST k": True,
+}
+
+
+@pytest.mark.parametrize(("commands", "expires"), PERSISTS.items(), ids=PERSISTS)
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_persist_follows_the_value_through_a_rename(commands, expires, is_pipeline):
+    world = started()
+    leader, first, second = leader_first(world)
+    ask(second, "INCR", "k")
+    deliver = delay_overwrites(first)
+    assert ask(first, "SET", "k", 5, "PX", 100000) == b"OK"
+    for text in commands.encode().split(b";"):
+        send(second, tuple(text.split()), "DC_ONE", lambda *_: None)
+        if not is_pipeline:
+            world.run(0.05)
+    world.run(0.05)
+    deliver()
+    settle(world)
+    assert (stored(leader, "t"), ask(leader, "PTTL", "t") > 0, differences(world)) == (b"5", expires, [])
+
+
+def test_a_later_flush_stays_if_it_waits_at_the_leader_with_the_set():
+    world = started()
+    leader, _, second, deliver = overtake(world, "old", [])
+    leader.pause_store(True)
+    send(leader, (b"INCR", b"other"), "DC_ONE", lambda *_: None)
+    world.run(0.02)
+    second.ask(transactions.wrap([b"*"], transactions.TOGETHER, [FLUSH]), [b"*"], True, AT_MAJORITY, Asker(id))
+    world.run(0.02)
+    deliver()
+    world.run(0.02)
+    leader.pause_store(False)
+    settle(world)
+    assert stored(leader, "k") is None
+
+
 def test_an_expiry_in_a_transaction_is_applied_on_top():
     world = started()
     leader, _, second, deliver = overtake(world, None, [])
