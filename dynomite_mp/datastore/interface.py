@@ -50,7 +50,9 @@ class StoreOptions(NamedTuple):
     clock_ms: Callable[[], int] = int
     """The node's wall clock, for a datastore whose own clock may differ from it."""
     clock_error_ms: Callable[[], int] = int
-    """By how much that clock is ahead of most other nodes, or 0 if it counts as right."""
+    """By how much that clock is ahead of the one that sets the deadlines in the log, or 0 if they agree."""
+    clock_offset_ms: Callable[[], int] = int
+    """The node's wall clock minus its monotonic clock."""
     own_flushes: Callable[[], int] | None = None
     """How many flushes the node has sent to the datastore outside the log; None: unknown."""
     is_external: bool = False

@@ -114,6 +114,7 @@ class Copier:
         self._arrived: deque[Arrival] = deque()
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._reloaded: dict[bytes, None] = {}  # since no key was dirty
+        self._functions_need_room = False  # a full datastore has refused the libraries
 
     @property
     def trouble(self) -> str:
@@ -261,7 +262,10 @@ class Copier:
         self._pager.resize(page, keys_most)
 
     def tick(self) -> None:
-        env, asked = self._env, self._asked
+        env, copy, asked = self._env, self._copy, self._asked
+        if self._functions_need_room and copy.datastore.has_room:
+            self._functions_need_room = False
+            copy.mark_dirty([FUNCTIONS], copy.log.last + 1)
         if asked is None:
             return
         status = env.peers.status_of(self._source, self._shard.name)
@@ -309,6 +313,9 @@ class Copier:
         if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
+        if FUNCTIONS in refused:
+            yield from copy.datastore.check()
+            self._functions_need_room, refused = not copy.datastore.has_room, [*filter(FUNCTIONS.__ne__, refused)]
         if self._arrived and self._arrived[0].asked is asked:
             self._arrived.popleft()
         self._env.host.count("log_synced_keys" if asked.place else "log_reloaded_keys", len(keys))

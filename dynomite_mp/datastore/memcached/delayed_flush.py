@@ -4,25 +4,31 @@ The log replicates it like any item. So it survives failovers, full syncs and mo
 flush deletes it, which is how memcached treats a delayed flush. memcached's own delay would end at another point of the
 log in each replica, and a replica that was down or has restarted would miss it.
 
-Invariant: only the log deletes the item. A replica remembers it, and stores it again after an eviction.
+Invariants:
+- only the log deletes the item. A replica remembers it, and stores it again after an eviction;
+- the leader's clock sets the deadline, and a later step of a clock does not change the time that is left.
 """
 
 import base64
 import re
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Exchange, Job
+from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
 from dynomite_mp.protocol.memcache.forms import text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, put
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 KEY: Final = b"\xffdyno: delayed flush"  # no text command can name a key with a space
 KEY_IN_LINE: Final = base64.b64encode(KEY)
 READ: Final = line_of(b"mg", KEY, b"v f t")
 VALUE: Final = re.compile(rb"(\d{1,18}) (\d{1,19}) (.*)", re.DOTALL)
+RELATIVE_MOST_MS: Final = 30 * 86_400_000  # a larger delay is a Unix time
+NOISE_MS: Final = 100  # a smaller change of the clock leaves the item equal in all replicas
 
 
 class DelayedFlush(NamedTuple):
     deadline_ms: int
+    """A Unix time. On its way to the leader, it may be a delay."""
     number: int
     """It identifies the flush, so that a node carries it out once."""
     datacenter: bytes
@@ -32,20 +38,46 @@ class DelayedFlush(NamedTuple):
         return put(KEY, Item(b"%d %d %b" % self, 0, 0))
 
 
+def _flush_in(value: bytes) -> DelayedFlush | None:
+    found = VALUE.fullmatch(value)
+    return DelayedFlush(int(found[1]), int(found[2]), found[3]) if found else None
+
+
+def with_deadline(command: bytes, now_ms: int) -> bytes:
+    """Return a command for the item, with its delay counted from `now_ms`."""
+    flush = _flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
+    if flush is None or flush.deadline_ms > RELATIVE_MOST_MS:
+        return command
+    return flush._replace(deadline_ms=now_ms + flush.deadline_ms).request()
+
+
 class DelayedFlushItem:
     """What one replica knows of the item."""
 
-    def __init__(self) -> None:
+    def __init__(self, options: StoreOptions) -> None:
         self.flush: DelayedFlush | None = None
+        self._options = options
+        self._due_ms = 0  # by the monotonic clock
+
+    @property
+    def left_ms(self) -> int:
+        return self._due_ms + self._options.clock_offset_ms() - self._options.clock_ms()
+
+    def _leader_offset_ms(self) -> int:
+        return self._options.clock_offset_ms() - self._options.clock_error_ms()
 
     def read(self) -> Job[None]:
         """Call this on a new connection, and after a transaction that may have written the item."""
         (reply,) = yield Exchange(READ, 1)
         item = item_in(reply, 0)
-        found = VALUE.fullmatch(item.value) if item else None
-        self.flush = DelayedFlush(int(found[1]), int(found[2]), found[3]) if found else None
+        self.flush = _flush_in(item.value) if item else None
+        if self.flush is not None:
+            self._due_ms = self.flush.deadline_ms - self._leader_offset_ms()
 
     def keep(self) -> Job[None]:
-        """Store the item again, which also marks it as recently used."""
-        if self.flush is not None:
-            yield Exchange(text_of(self.flush.request()), 1)
+        """Store the item again with its deadline by the current clock, which also marks it as recently used."""
+        if (flush := self.flush) is not None:
+            deadline_ms = self._due_ms + self._leader_offset_ms()
+            if abs(deadline_ms - flush.deadline_ms) > NOISE_MS:
+                flush = flush._replace(deadline_ms=deadline_ms)
+            yield Exchange(text_of(flush.request()), 1)

@@ -25,6 +25,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
+from dynomite_mp.datastore.memcached.delayed_flush import with_deadline
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
@@ -102,6 +103,9 @@ class MemcacheExecutor:
             return Work(True, (), None, len(command), has_other_keys=True)
         command = absolute_request(command, now_ms)
         words = words_in(command)
+        if words[1] == DELAYED_FLUSH:
+            command = with_deadline(command, now_ms)
+            words = words_in(command)
         keys, name = keys_in(words), words[0]
         if RESERVED in command and any(key.startswith(RESERVED) for key in keys):
             return Work(False, (), [], len(command), reply=error_line("reserved_key"))

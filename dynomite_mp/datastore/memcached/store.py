@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
-from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
@@ -35,7 +35,7 @@ class MemcacheStore:
     """`owns(key)` says whether a key is of this shard."""
 
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
-        self._transactions = Transactions(shard, Flushes(options.own_flushes))
+        self._transactions = Transactions(shard, Flushes(options.own_flushes), DelayedFlushItem(options))
         self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
         self._owns = owns
         self.address = options.address
@@ -61,8 +61,8 @@ class MemcacheStore:
         return False
 
     @property
-    def delayed_flush(self) -> DelayedFlush | None:
-        return self._transactions.delayed.flush
+    def delayed(self) -> DelayedFlushItem:
+        return self._transactions.delayed
 
     def yield_when_full(self, has_successor: bool) -> None:
         """A full memcached evicts, so its leader stays."""
@@ -160,7 +160,7 @@ class MemcacheStore:
     ) -> Job[None]:
         """Apply writes, given with their sequence numbers, among which there is no flush.
 
-        Deadlines count from the clock of the majority, which has set them. A reload cannot be relied on to correct
+        Deadlines count from the clock of the leader, which has set them. A reload cannot be relied on to correct
         them: if the other clocks follow this node's, it may lead first.
         """
         sent_ms, error_ms = self._clock_ms(), self._clock_error_ms()

@@ -49,9 +49,9 @@ def position_keys(shard: str) -> tuple[bytes, bytes]:
 class Transactions:
     """The pipelines of one replica."""
 
-    def __init__(self, shard: str, flushes: Flushes) -> None:
+    def __init__(self, shard: str, flushes: Flushes, delayed: DelayedFlushItem) -> None:
         self.flushes = flushes
-        self.delayed = DelayedFlushItem()
+        self.delayed = delayed
         self.ahead_s = 0
         """How far memcached's clock is ahead of the node's."""
         self._counter_key, self._record_key = position_keys(shard)

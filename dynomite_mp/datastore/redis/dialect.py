@@ -437,11 +437,12 @@ def _beside(held: Sequence[tuple[bytes, bytes, Any]], with_lag: bool = False) ->
 
 
 def _counters(stream: Any) -> list[bytes]:
-    """Return what only a stream that has lost entries knows, so that others have one digest on all servers."""
+    """Return the counters that do not follow from the entries, so that most streams have one digest on all servers."""
     told = dict(zip(stream[::2], stream[1::2], strict=True)) if isinstance(stream, list) else {}
-    if told.get(b"entries-added") in (None, told.get(b"length")):
-        return []
-    return [b"%d" % told[b"entries-added"], told[b"last-generated-id"]]
+    last_id, last_entry = told.get(b"last-generated-id", b"0-0"), told.get(b"last-entry")
+    if told.get(b"entries-added") not in (None, told.get(b"length")):
+        return [b"%d" % told[b"entries-added"], last_id]
+    return [] if last_id == (last_entry[0] if last_entry else b"0-0") else [last_id]
 
 
 def _group(row: Sequence[Any], with_lag: bool) -> tuple[bytes, ...]:

@@ -462,7 +462,7 @@ class LocalCopy:
             record = self._record(term, seq, (), stored, self.dirty, self.origins)
             applied = yield from self.datastore.apply([entry], (), record, False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
-        if refused.pop(FUNCTIONS, None) is not None:
+        if lacks_functions := refused.pop(FUNCTIONS, None) is not None:
             log.error("shard %s: the function libraries cannot be copied: %s", self.name, self.refusal)
         due = list(refused)
         if refused and self.has_position and may_be_partial(writes, refused):
@@ -476,7 +476,7 @@ class LocalCopy:
             yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
         self._ahead = self._ahead if left else START
-        return refused.keys()
+        return [*refused, FUNCTIONS] if lacks_functions else refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
         """Drops the entries behind `seq`, which the leader does not have. Their keys become dirty."""

@@ -231,8 +231,8 @@ class LogNode:
                 found.setdefault(rule, set()).add(forwarding.homes.home_of(rule, None, forwarding.moves))
         return found
 
-    def clock_error_us(self) -> int:
-        return self._env.clock_error_us()
+    def clock_ahead_ms(self, shard: str) -> int:
+        return self.replicas[shard].clock_ahead_ms() if self.peers.skewed else 0
 
     def clock_skews_us(self) -> dict[str, int]:
         """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""

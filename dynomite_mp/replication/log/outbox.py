@@ -6,7 +6,8 @@ A process that starts sends what its predecessors have left in the file, before 
 
 Invariants:
 - an overwrite is in the file and on its way to the leader before its client gets the reply;
-- its timestamp and the uncertainty bound the leader's clock at that reply; see history.Acknowledgement.
+- its timestamp and the uncertainty bound the leader's clock at that reply; see history.Acknowledgement;
+- it sets a deadline only while all reachable clocks agree, because a leader with another clock may execute the write.
 """
 
 import logging
@@ -15,7 +16,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.entries import DEADLINE, unpack
 from dynomite_mp.protocol.log.messages import AT_ANY, BLIND
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.slices import Strings, Writes
@@ -106,6 +107,8 @@ class Outbox:
         if room <= 0 or self._size_bytes >= BYTES_MOST:
             return 0
         timestamp = self._leader_time_us() if run is None else run.timestamp
+        if self._env.peers.skewed and not self._env.peers.skewed.isdisjoint(self._env.peers.routes):
+            room = self._count_without_deadline(commands.part(0, room), timestamp // 1000)
         writes = Writes()
         taken = self._env.commands.blind(commands.part(0, room), timestamp // 1000, writes) if timestamp else 0
         if not taken:
@@ -122,6 +125,11 @@ class Outbox:
         self._size_bytes += writes.size_bytes
         self._writes += len(writes)
         return taken
+
+    def _count_without_deadline(self, commands: Strings, now_ms: int) -> int:
+        writes = Writes()
+        count = self._env.commands.blind(commands, now_ms, writes)
+        return next((at for at, write in enumerate(writes) if write[DEADLINE] > 0), count)
 
     def log(self) -> list[Pending]:
         """End the run of this turn, and return what the stream has to send."""

@@ -105,6 +105,8 @@ class Peers:
         """The slow peers that their own replicas no longer hear."""
         self.updated: set[str] = set()
         """The shards with a new status or route, until the coordinators have seen it."""
+        self.skewed: set[str] = set()
+        """The nodes whose clocks differ from this one's, or have not been compared since this one jumped."""
         self.changes = 0
         """Rises with each change of a route or a status, apart from the progress of replicas that have a leader."""
         self._has_changed = False
@@ -151,6 +153,10 @@ class Peers:
             if peer.lowest_us and max(peer.lowest_us) > heartbeat.offset_us:  # its clock has jumped back
                 peer.lowest_us.clear()
         peer.lowest_us.append(lowest_us)
+        if peer.highest_us and self._skew_us(peer, wall_us - monotonic_us):
+            self.skewed.add(member)
+        else:
+            self.skewed.discard(member)
         said = heartbeat.boot, heartbeat.hears, heartbeat.hears_directly, heartbeat.statuses
         if said == peer.said:
             return self.routes.get(member) != member
@@ -164,6 +170,7 @@ class Peers:
 
     def note_own_jump(self, by_us: int) -> None:
         """The next heartbeats must bound the new time. Otherwise a peer could take its own wrong clock for right."""
+        self.skewed.update(self.all)
         for peer in self.all.values():
             peer.echo_us = None if peer.echo_us is None else peer.echo_us + by_us
 
@@ -255,12 +262,12 @@ class Peers:
 
     def skews_us(self, own_offset_us: int) -> dict[str, int]:
         """The same against each node that has been heard."""
-        limit_us, skews = self._limits.skew_ms * 1000, {}
-        for member, peer in self.all.items():
-            if peer.highest_us:
-                ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us[-1]
-                skews[member] = ahead if ahead > limit_us else behind if behind < -limit_us else 0
-        return skews
+        return {member: self._skew_us(peer, own_offset_us) for member, peer in self.all.items() if peer.highest_us}
+
+    def _skew_us(self, peer: Peer, own_offset_us: int) -> int:
+        limit_us = self._limits.skew_ms * 1000
+        ahead, behind = own_offset_us - peer.highest_us[-1], own_offset_us - peer.lowest_us[-1]
+        return ahead if ahead > limit_us else behind if behind < -limit_us else 0
 
 
 def standing_of(statuses: Mapping[str, Status]) -> dict[str, Status]:

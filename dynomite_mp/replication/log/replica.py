@@ -163,6 +163,14 @@ class Replica(Jobs):
         is_known = all(one is not None and one.may_have_evicted for one in last)
         return is_known and all(one.may_have_evicted is not False for one in statuses.values())
 
+    def clock_ahead_ms(self) -> int:
+        """Return by how much this node's clock is ahead of the one that sets the deadlines in the log. That is the
+        leader's clock. But if only the leader's is in doubt, it has stepped after those entries were made."""
+        error_us = self._env.clock_error_us()
+        if isinstance(self.role, Follower) and (error_us or self.copy.expired_ms):
+            error_us = self._env.clock_skews_us().get(self.role.leader, error_us)
+        return error_us // 1000
+
     def diagnosis(self) -> Diagnosis | None:
         return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
 
@@ -532,7 +540,9 @@ class Replica(Jobs):
     def _note_if_irreplaceable(self) -> None:
         """A wrong clock costs only expiring keys. So it must not keep the best copy from leading a shard that waits."""
         env, role, name = self._env, self.role, self.shard.name
-        if self._leader not in ("", env.me) or (isinstance(role, Leader) and len(role.in_sync) > 1):
+        in_sync = role.in_sync[1:] if isinstance(role, Leader) and name in env.irreplaceable else ()
+        followers = (env.peers.status_of(one, name) for one in in_sync)
+        if self._leader not in ("", env.me) or any(one and one.leader and one.can_lead for one in followers):
             env.irreplaceable.discard(name)
         elif self._clock_error_us and env.now_ms > self._leaderless_ms + env.limits.timeout_ms / 2:
             statuses = self.statuses()

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, InterruptedRecord, StoreOptions
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
@@ -406,3 +407,18 @@ def test_a_leader_deletes_an_item_whose_merged_increment_is_refused(connect):
     applied = follower.apply(Entry(1, 2, 0, [(0, 0, 0, None, work.writes, 0) for work in works]))
     assert not applied.dirty
     assert leader.client.get([b"n"]) == follower.client.get([b"n"]) == {}
+
+
+@pytest.mark.parametrize("step_ms", [120_000, -120_000])
+def test_a_delayed_flush_counts_from_the_leaders_clock_and_keeps_its_time_through_a_step(step_ms):
+    wall_ms = now_ms()  # the monotonic clock stays at 0
+    options = StoreOptions(clock_ms=lambda: wall_ms, clock_offset_ms=lambda: wall_ms)
+    with BareMemcached() as server, server.connect() as client:
+        run, store = Replica(client, b"").run, MemcacheStore("shard", lambda _: True, options)
+        run(store.open())
+        work = store.executor().prepare(DelayedFlush(60_000, 1, b"dc1").request(), 2, wall_ms)
+        run(store.executor().run([work], b"record", options.clock_ms))
+        assert work.writes[0][3] == DelayedFlush(wall_ms + 60_000, 1, b"dc1").request()
+        wall_ms += step_ms
+        assert store.delayed.left_ms == 60_000
+        assert run(store.values([KEY], False, wall_ms))[0][3] == DelayedFlush(wall_ms + 60_000, 1, b"dc1").request()

@@ -178,6 +178,20 @@ def test_a_sync_that_fills_the_datastore_copies_the_function_libraries():
         assert stored(victim, "FUNCTION", "LIST")
 
 
+def test_a_datastore_that_was_full_before_its_sync_gets_the_function_libraries_when_it_has_room():
+    with log_stage(**PATIENT) as stage:
+        *others, victim = leader_first(stage.cluster)
+        assert others[0].call("INCR", "n") == 1
+        stage.cluster.wait_equal()
+        for node in others:
+            assert stored(node, "FUNCTION", "LOAD", LIBRARY) == b"lib"
+        assert stored(victim, "CONFIG", "SET", "maxmemory", 1) == b"OK"
+        stored(victim, "FLUSHALL", "SYNC")
+        victim.logged("the sync is complete", 60)
+        assert stored(victim, "CONFIG", "SET", "maxmemory", 0) == b"OK"
+        wait_for(lambda: stored(victim, "FUNCTION", "LIST"), 30, "the library")
+
+
 def test_a_replica_with_room_leads_when_only_the_leaders_datastore_is_full():
     with log_stage(**PATIENT) as stage:
         leader, other, _ = leader_first(stage.cluster)

@@ -370,3 +370,13 @@ def test_streams_that_differ_only_in_their_counters_have_different_digests(link:
     held = link.ask(redis.states([b"whole", b"trimmed", b"copy", b"older"]))
     assert held[b"older"] == held[b"whole"] != held[b"trimmed"] == held[b"copy"]
     assert not are_equal(dump, link.call("DUMP", "whole"), 0)
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_a_streams_digest_covers_its_last_generated_id(link: Link, redis: Redis, is_empty: bool) -> None:
+    link.call("XGROUP", "CREATE", "s", "group", "0", "MKSTREAM")
+    if not is_empty:
+        link.call("XADD", "s", "5-1", "field", "value")
+    before = link.ask(redis.states([b"s"]))
+    link.call("XSETID", "s", "7-1")
+    assert link.ask(redis.states([b"s"])) != before

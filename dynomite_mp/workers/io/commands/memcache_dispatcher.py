@@ -15,11 +15,12 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from functools import partial
+from statistics import median_low
 from typing import Any, Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
-from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlush
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, RELATIVE_MOST_MS, DelayedFlush, DelayedFlushItem
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import FLUSH
@@ -29,6 +30,7 @@ from dynomite_mp.protocol.log.messages import AT_MAJORITY
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.shards import datacenter_of
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
@@ -45,7 +47,6 @@ KEYS_A_LINE: Final = 7  # of maximum length; a longer line may close the datasto
 ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
 PAGE_S: Final = 600.0  # the first page waits for a datastore to list all its keys
 FLUSHES_KEPT: Final = 1024
-RELATIVE_MOST_S: Final = 30 * 86400  # a larger delay is a Unix time
 EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
 WATCHED_MS, RETRY_S = 2000, 1.0  # the first is longer than a tick
 
@@ -76,6 +77,7 @@ class MemcacheDispatcher:
             "flush_far_shards": self._flush_far_shards,
             "has_older_peers": self._has_older_peers,
             "watch_delayed_flush": self._watch_delayed_flush,
+            "time_in": self._time_in,
             "is_logged": self._is_logged,
             "count_clients": lambda: path.clients,
         }
@@ -190,9 +192,12 @@ class MemcacheDispatcher:
             await asyncio.sleep(LOOK_S)
         if len(context.near) < context.nodes:
             # This comes first, so that it is likely to arrive before the items that are stored after the reply.
-            until_s = time.time() + FLUSH_S  # other datacenters may hold items that this one has evicted
+            # Other datacenters may hold items that this one has evicted.
+            if not (times_s := await context.broadcasts.ask(OWN_NODE, "time_in", context.config.datacenter)):
+                return error_line("call_lost")
+            until_s, end_s = times_s[0] + FLUSH_S, context.loop.time() + FLUSH_S
             asked = context.whom_to_tell(session), "flush_far_shards", number, context.config.datacenter, until_s
-            while not all(await context.broadcasts.ask(*asked)) and time.time() < until_s:
+            while not all(await context.broadcasts.ask(*asked)) and context.loop.time() < end_s:
                 await asyncio.sleep(LOOK_S)
             return await self._delete_each(session)
         return b""
@@ -208,16 +213,21 @@ class MemcacheDispatcher:
 
     async def _delay_flush(self, session: Session, delay_s: int) -> bytes:
         context = self.context
-        deadline_ms = delay_s * 1000 + (self._now_ms() if delay_s <= RELATIVE_MOST_S else 0)
-        flush = DelayedFlush(deadline_ms, secrets.randbits(63), context.config.datacenter.encode())
+        flush = DelayedFlush(max(delay_s, 0) * 1000, secrets.randbits(63), context.config.datacenter.encode())
         if not (reply := await context.send(session, flush.request())).startswith(b"HD"):
             return reply
-        if deadline_ms < self._now_ms() + WATCHED_MS:
+        if not WATCHED_MS <= flush.deadline_ms <= RELATIVE_MOST_MS:  # it may be due before the next tick
             await context.broadcasts.ask(OWN_DATACENTER, "watch_delayed_flush")
         return OK
 
-    def _now_ms(self) -> int:
-        return time.time_ns() // 1_000_000 + self.context.config.debug_clock_offset_ms
+    def _time_in(self, datacenter: str) -> float | None:
+        """Return the Unix time by that datacenter's median clock, on which nodes with different clocks agree."""
+        if self._service is None:
+            return None
+        skews_us = [us for one, us in self._service.node.clock_skews_us().items() if datacenter_of(one) == datacenter]
+        if datacenter == self.context.config.datacenter or not skews_us:
+            skews_us.append(0)
+        return (self._service.wall_us() - median_low(skews_us)) / 1e6
 
     def _has_older_peers(self) -> bool:
         """Whether this datacenter has a node of 0.3.0. As a leader, that would never carry out a delayed flush."""
@@ -225,23 +235,27 @@ class MemcacheDispatcher:
         return any(peer.statuses and not (peer.is_current or peer.is_remote) for peer in peers)
 
     def _delayed_flush(self, *, only_led: bool = False) -> DelayedFlush | None:
+        item = self._delayed_item(only_led=only_led)
+        return item.flush if item else None
+
+    def _delayed_item(self, *, only_led: bool) -> DelayedFlushItem | None:
         for replica in self._service.node.replicas.values() if self._service else ():
             store = replica.copy.datastore
-            if isinstance(store, MemcacheStore) and store.delayed_flush and (not only_led or replica.status().role):
-                return store.delayed_flush
+            if isinstance(store, MemcacheStore) and store.delayed.flush and (not only_led or replica.status().role):
+                return store.delayed
         return None
 
     def _watch_delayed_flush(self) -> None:
-        flush = self._delayed_flush(only_led=True)
-        datacenter = self.context.config.datacenter.encode()
-        is_own = flush is not None and flush != self._due and flush.datacenter == datacenter
-        if flush and is_own and flush.deadline_ms < self._now_ms() + WATCHED_MS:
+        item = self._delayed_item(only_led=True)
+        if item is None or (flush := item.flush) is None or flush == self._due:
+            return
+        if flush.datacenter == self.context.config.datacenter.encode() and item.left_ms < WATCHED_MS:
             self._due = flush
-            self.context.spawn(self._flush_when_due(flush))
+            self.context.spawn(self._flush_when_due(flush, item.left_ms))
 
-    async def _flush_when_due(self, flush: DelayedFlush) -> None:
+    async def _flush_when_due(self, flush: DelayedFlush, left_ms: int) -> None:
         """While the item is there, its leader tries again at a tick. Afterwards, only this task knows of the flush."""
-        await asyncio.sleep(max(flush.deadline_ms - EARLY_MS - self._now_ms(), 0) / 1000)
+        await asyncio.sleep(max(left_ms - EARLY_MS, 0) / 1000)
         if self._delayed_flush(only_led=True) == flush:
             if flush.number not in self._flushed and (refusal := await self._prepare_flush(None, flush.number)):
                 log.warning("a delayed flush_all may miss other datacenters: %s", refusal.strip().decode("latin-1"))
@@ -263,7 +277,8 @@ class MemcacheDispatcher:
 
     def _flush_far_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
         """Flush the shards that this node leads, for a client in another datacenter. A late request is ignored."""
-        is_wanted = datacenter != self.context.config.datacenter and time.time() < until_s
+        now_s = self._time_in(datacenter)
+        is_wanted = datacenter != self.context.config.datacenter and now_s is not None and now_s < until_s
         return self._flush_shards(number, only_led=True) if is_wanted else None
 
     def _flush_shards(self, number: int, *, only_led: bool = False) -> bytes | None:

@@ -88,8 +88,11 @@ class LogHost:
     def wall_ms(self) -> int:
         return self.wall_us() // 1000
 
-    def clock_error_ms(self) -> int:
-        return self.node.clock_error_us() // 1000
+    def clock_offset_ms(self) -> int:
+        return (self.wall_us() - self.monotonic_us()) // 1000
+
+    def clock_error_ms(self, shard: str) -> int:
+        return self.node.clock_ahead_ms(shard)
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         link = self._links[shard.name]

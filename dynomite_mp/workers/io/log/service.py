@@ -376,7 +376,8 @@ class LogService(LogHost):
         secret, databases = secrets.token_hex(16).encode(), config.copied_databases
         options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes)
-        options = options._replace(clock_error_ms=self.clock_error_ms)
+        options = options._replace(clock_error_ms=partial(self.clock_error_ms, shard.name))
+        options = options._replace(clock_offset_ms=self.clock_offset_ms)
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")
         return self._kind.datastore(shard.name, self.keys_in(shard), options)
