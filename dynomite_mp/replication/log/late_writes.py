@@ -199,7 +199,7 @@ class LaterWrites:
                 source = histories.get(whole[KEYS][0], [])[:] if is_copy else []
                 for part in datastore.by_key(whole):
                     if not part[KEYS]:
-                        flushed.update([part[DATABASE]] if part[COMMAND] and (is_later or copied_us) else ())
+                        flushed.update(datastore.emptied_by(part) if part[COMMAND] and (is_later or copied_us) else ())
                     elif (key := part[KEYS][0]) in copied_us:  # only another late overwrite can precede the copy
                         if is_later or not is_blind or (not is_own and when >= copied_us[key]):
                             histories[key].append((max(when, copied_us[key]), part))

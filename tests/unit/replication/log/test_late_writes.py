@@ -1,12 +1,19 @@
 """A SET that is answered from an outbox, and that writes at other nodes overtake on its way to the leader."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from dynomite_mp.datastore.redis.watches import FLUSH
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, Entry
 from dynomite_mp.protocol.log.messages import AT_MAJORITY
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Scan
+from dynomite_mp.replication.log.late_writes import NO_KEYS, LaterWrites, Transaction
+from dynomite_mp.replication.log.overwrites import Acknowledgement
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
@@ -188,6 +195,17 @@ def test_a_later_flush_stays():
     deliver()
     settle(world)
     assert stored(leader, "k") is None
+
+
+@pytest.mark.parametrize(("command", "kept"), [(b"FLUSHDB", [1]), (b"FLUSHALL", []), (b"UNLINK position", [0, 1])])
+def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_empties(command, kept):
+    sets = [(OVERWRITE, number, (named(number, b"k"),), request(b"SET", b"k", 5), b"", 0) for number in (0, 1)]
+    entry = Entry(1, 1, 0, [(2, 1, 20, None, [(MODIFY, 0, (), request(*command.split()), b"", 0)], 0)])
+    log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
+    copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
+    later = [Transaction(20, 1, NO_KEYS, (), {})]
+    writes, _ = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False)
+    assert writes == [sets[number] for number in kept]
 
 
 def test_a_new_leader_finds_the_later_writes_in_its_log():
