@@ -4,8 +4,9 @@ Exceptions say what is wrong (`detail`) and what to do about it (`hint`). Error 
 hot path knows them by `code`, people and tests by `name`. A reply that Netflix Dynomite has too keeps its text, a reply
 that Redis has keeps Redis's; the rest are `-ERR dynomite-mp: <what>; <what to do>`.
 
-Invariants: codes are 1..N without a gap, in the order below, and 0 means "no error"; they live only inside a node and
-may change between versions. Texts are one line without CRLF. Texts with `{}` are completed by the code that sends them.
+Invariants: codes are 1..N without a gap, in the order below, and 0 means "no error"; they live only inside a node.
+A new row goes at the end, so that released rows keep their codes. Texts are one line without CRLF.
+Texts with `{}` are completed by the code that sends them.
 
 Not here: exit codes (enums.ExitCode) and log messages.
 """
@@ -254,11 +255,6 @@ _LATER: tuple[Row, ...] = (
         "upgrade them first",
     ),
     (
-        "foreign_databases",
-        "-ERR dynomite-mp: another node has fewer databases, so this flush could delete another application's keys; "
-        "give all nodes the same databases:",
-    ),
-    (
         "few_databases",
         "-ERR dynomite-mp: the datastore has fewer databases than the node offers; set databases: to as many as it has",
     ),
@@ -372,6 +368,11 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: outcome unknown: a part of the command was refused, and the rest may have been executed; "
         "see dynomite-mp status, and read the keys before sending it again",
         Fate.OPEN,
+    ),
+    (
+        "foreign_databases",
+        "-ERR dynomite-mp: another node has fewer databases, so this flush could delete another application's keys; "
+        "give all nodes the same databases:",
     ),
 )
 
