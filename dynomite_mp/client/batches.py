@@ -1,6 +1,6 @@
-"""Requests on their way: in one lane for each set of owners, a part for each host, and only what has failed again.
+"""Groups requests by their owners, sends one part to each host, and repeats only the requests that have failed.
 
-    requests --> lanes --choose--> parts, all at once --> replies in their places
+    requests --> groups -choose--> parts, all at once --> replies in their places
                    ^---- not sent, refused for now, or harmless to repeat ----+
 
 Invariants: requests for one key keep their order; one that may have been executed goes again only if that changes
@@ -48,7 +48,9 @@ class Request:
     """An earlier attempt may have executed it."""
 
 
-class Lane:
+class Group:
+    """The waiting requests whose keys have the same owners."""
+
     __slots__ = ("failures", "is_read", "queue", "replicas", "tried")
 
     def __init__(self, replicas: Replicas) -> None:
@@ -70,7 +72,7 @@ class Part:
 
     pool: HostPool
     was_active: bool
-    lanes: list[Lane] = field(default_factory=list)
+    groups: list[Group] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
     replies: list[Any] = field(default_factory=list)
     is_sent: bool = False
@@ -87,15 +89,16 @@ class Batches:
 
     async def run(self, requests: list[Request], call: Call, parse: Any, may_resend: bool = True) -> None:
         """Each has its result afterwards; `parse` is for the lines."""
-        by_replicas: dict[Replicas, Lane] = {}
+        by_replicas: dict[Replicas, Group] = {}
         for request in requests:
-            lane = by_replicas.get(request.replicas) or by_replicas.setdefault(request.replicas, Lane(request.replicas))
-            lane.queue.append(request)
-            lane.is_read = lane.is_read and request.shape.is_read
+            if (group := by_replicas.get(request.replicas)) is None:
+                group = by_replicas[request.replicas] = Group(request.replicas)
+            group.queue.append(request)
+            group.is_read = group.is_read and request.shape.is_read
         await self._run(list(by_replicas.values()), [], call, parse, may_resend)
 
     async def run_one(self, request: Request, call: Call, parse: Any) -> None:
-        """The same; it needs no lane while all goes well."""
+        """The same; it needs no group while all goes well."""
         pool = request.replicas.near[0]
         if not pool.is_active:
             return await self.run([request], call, parse)
@@ -106,16 +109,16 @@ class Batches:
             pool.counts["success"] += 1
             request.result = part.replies[0]
             return None
-        part.lanes.append(lane := Lane(request.replicas))
-        lane.is_read = request.shape.is_read
-        return await self._run([lane], [part], call, parse, True)
+        part.groups.append(group := Group(request.replicas))
+        group.is_read = request.shape.is_read
+        return await self._run([group], [part], call, parse, True)
 
-    async def _run(self, lanes: list[Lane], parts: list[Part], call: Call, parse: Any, may_resend: bool) -> None:
+    async def _run(self, groups: list[Group], parts: list[Part], call: Call, parse: Any, may_resend: bool) -> None:
         """`parts` have had their attempt."""
         while True:
             if failed := [failure for part in parts for failure in await self._settle(part, may_resend)]:
                 await self._back_off(failed)
-            if not (parts := self._share_out(lanes)):
+            if not (parts := self._share_out(groups)):
                 return
             self._counts["BatchParts"] += len(parts) * call.is_batch
             if len(parts) == 1:
@@ -127,39 +130,40 @@ class Batches:
 
     async def lend(self, replicas: Replicas) -> Lease:
         """A line of its own, for a transaction."""
-        lane = Lane(replicas)
-        while pool := self._cluster.choose_to_stay(replicas, lane.tried):
+        group = Group(replicas)
+        while pool := self._cluster.choose_to_stay(replicas, group.tried):
             was_active = pool.is_active
             try:
                 lease = await pool.borrow()
             except DynoConnectError as problem:
                 if self._cluster.is_hosts_fault(problem):
                     await self._cluster.note_failure(pool, problem)
-                if self._counts_against(lane, pool, was_active) and not await self._cluster.waits_after(lane.failures):
+                is_counted = self._counts_against(group, pool, was_active)
+                if is_counted and not await self._cluster.waits_after(group.failures):
                     raise
             else:
                 self._count_hop(pool, replicas)
                 return lease
         raise NoAvailableHostsError(NOBODY)
 
-    def _share_out(self, lanes: list[Lane]) -> list[Part]:
+    def _share_out(self, groups: list[Group]) -> list[Part]:
         parts: dict[HostPool, Part] = {}
-        for lane in lanes:
-            if not lane.queue:
+        for group in groups:
+            if not group.queue:
                 continue
-            pool = lane.replicas.choose(lane.tried, lane.is_read)
+            pool = group.replicas.choose(group.tried, group.is_read)
             if pool is None:
                 self._counts["NoHostCount"] += 1
-                lane.give_up(NoAvailableHostsError(NOBODY))
+                group.give_up(NoAvailableHostsError(NOBODY))
                 continue
-            self._count_hop(pool, lane.replicas)
+            self._count_hop(pool, group.replicas)
             part = parts.get(pool) or parts.setdefault(pool, Part(pool, pool.is_active))
-            part.lanes.append(lane)
-            if len(lane.queue) <= self._config.batch_commands:
-                part.requests += lane.queue
-                lane.queue.clear()
+            part.groups.append(group)
+            if len(group.queue) <= self._config.batch_commands:
+                part.requests += group.queue
+                group.queue.clear()
             else:
-                part.requests += [lane.queue.popleft() for _ in range(self._config.batch_commands)]
+                part.requests += [group.queue.popleft() for _ in range(self._config.batch_commands)]
         return list(parts.values())
 
     def _count_hop(self, pool: HostPool, replicas: Replicas) -> None:
@@ -172,7 +176,7 @@ class Batches:
                 await self._exchange(part, parse, meanwhile)
                 return
             commands = [(request.args, request.options) for request in part.requests]
-            number = 1 + max((len(lane.tried) for lane in part.lanes), default=0)
+            number = 1 + max((len(group.tried) for group in part.groups), default=0)
             attempt = replace(call, commands=commands, is_batch=True, host=part.pool.host, attempt=number)
             await self._attempts.run(attempt, partial(self._exchange, part, parse, meanwhile))
             if not part.is_whole:
@@ -196,8 +200,8 @@ class Batches:
 
     # ---- what has failed
 
-    async def _settle(self, part: Part, may_resend: bool) -> list[tuple[Lane, Exception]]:
-        """The lanes whose failure uses up a retry."""
+    async def _settle(self, part: Part, may_resend: bool) -> list[tuple[Group, Exception]]:
+        """The groups whose failure uses up a retry."""
         has_fates = False
         for request, reply in zip(part.requests, part.replies, strict=False):
             request.result = reply
@@ -208,34 +212,34 @@ class Batches:
         if problem is None:
             pool.counts["success"] += 1
             if not has_fates:
-                for lane in part.lanes:
-                    lane.failures = 0
+                for group in part.groups:
+                    group.failures = 0
                 return []
             self._cluster.refresh_soon()  # it may be going away
         elif self._is_hosts_fault(part, problem):
             self._counts["SocketTimeout"] += part.is_sent
             await self._cluster.note_failure(pool, problem)
-        lanes = {lane.replicas: lane for lane in part.lanes}
-        failed: dict[Lane, Exception] = {}
+        groups = {group.replicas: group for group in part.groups}
+        failed: dict[Group, Exception] = {}
         for request in self._again(part, may_resend):
-            lanes[request.replicas].queue.appendleft(request)
-            failed[lanes[request.replicas]] = request.result
+            groups[request.replicas].queue.appendleft(request)
+            failed[groups[request.replicas]] = request.result
             self._counts["Retried"] += 1
-        for lane in part.lanes if problem is not None else ():  # what is still to come is better off elsewhere, too
-            lane.tried.add(pool)
+        for group in part.groups if problem is not None else ():  # later requests avoid this host too
+            group.tried.add(pool)
         is_update = part.was_active and not part.is_sent
-        return [(lane, why) for lane, why in failed.items() if self._counts_against(lane, pool, is_update)]
+        return [(group, why) for group, why in failed.items() if self._counts_against(group, pool, is_update)]
 
     def _is_hosts_fault(self, part: Part, problem: Exception) -> bool:
         is_waiting = any(request.shape.may_block for request in part.requests)
         return self._cluster.is_hosts_fault(problem) and not (is_waiting and isinstance(problem, redis.TimeoutError))
 
-    def _counts_against(self, lane: Lane, pool: HostPool, is_update: bool) -> bool:
+    def _counts_against(self, group: Group, pool: HostPool, is_update: bool) -> bool:
         """To learn that a host is away costs no retry: else a datacenter of many could not be left."""
-        lane.tried.add(pool)
+        group.tried.add(pool)
         if is_update and not pool.is_active:
             return False
-        lane.failures += 1
+        group.failures += 1
         return True
 
     def _again(self, part: Part, may_resend: bool) -> list[Request]:
@@ -285,12 +289,12 @@ class Batches:
             return False  # it may still be running, and an endless one would hang the next replica too
         return config.retry_writes == "always" or request.shape.is_repeatable(request.args)
 
-    async def _back_off(self, failed: list[tuple[Lane, Exception]]) -> None:
+    async def _back_off(self, failed: list[tuple[Group, Exception]]) -> None:
         retries = retries_of(self._config.retry)
-        for lane, problem in failed:
-            if 0 <= retries < lane.failures:
+        for group, problem in failed:
+            if 0 <= retries < group.failures:
                 # What stands behind the failed ones has not left, whatever has become of those.
                 is_sure = not isinstance(problem, UnknownOutcomeError)
-                lane.give_up(problem if is_sure else DynoConnectError(f"not sent, as others have failed: {problem}"))
-        if left := [lane.failures for lane, _ in failed if lane.queue]:
+                group.give_up(problem if is_sure else DynoConnectError(f"not sent, as others have failed: {problem}"))
+        if left := [group.failures for group, _ in failed if group.queue]:
             await self._cluster.waits_after(max(left))

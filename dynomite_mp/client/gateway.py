@@ -140,7 +140,7 @@ def _runs(plans: list[Request | Pieces]) -> list[list[Request]]:
     if all(type(one) is Request and not one.has_no_key for one in plans):
         return [cast(list[Request], plans)]
     runs: list[list[Request]] = [[]]
-    only: Replicas | None = None  # of the last run, if it has one lane
+    only: Replicas | None = None  # of the last run, if it has one group
     is_ordered = False  # it has one without a key
     for one in plans:
         for request in (one,) if isinstance(one, Request) else one[0]:

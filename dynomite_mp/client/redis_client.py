@@ -263,7 +263,7 @@ class DynoRedis(redis.Redis):
         """In the order in which they are asked."""
         pool = self.connection_pool
         replicas = pool.plans.replicas_of(finish(pool.cluster.ring()), [(("GET", key), {})])
-        return [one.host for one in (*replicas.near, *replicas.far)]
+        return [one.host for one in (*replicas.near, *replicas.remote)]
 
     def stats(self) -> dict[str, Any]:
         return self.connection_pool.cluster.figures()

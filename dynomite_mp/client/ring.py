@@ -1,7 +1,7 @@
-"""Whose a key is in each rack, and who of them is asked.
+"""Finds a key's owner in each rack, and chooses the host to ask.
 
-    owner in the home rack --> in its datacenter's other racks --> one node that is no owner: it finds a way
-        --> owners in other datacenters --> who has failed, once more --> who is thought to be down
+    owner in the home rack --> in its datacenter's other racks --> one other node, which forwards the request
+        --> owners in other datacenters --> hosts that have failed, once more --> hosts that are marked down
 
 Invariant: a host that is away keeps its range. Its neighbour has none of those keys.
 """
@@ -23,25 +23,25 @@ Rack = tuple[str, str]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Replicas:
-    """Of keys that have the same owners everywhere; the preferred one first."""
+    """The hosts for keys that have the same owners in every rack, in order of preference."""
 
     near: Sequence[HostPool]
-    far: Sequence[HostPool] = ()
-    stand_ins: Sequence[HostPool] = ()
-    far_takes_writes: bool = False
+    remote: Sequence[HostPool] = ()
+    non_owners: Sequence[HostPool] = ()
+    remote_takes_writes: bool = False
 
     def choose(self, tried: Collection[HostPool], is_read: bool) -> HostPool | None:
         for pool in self.near:
             if pool.is_active and pool not in tried:
                 return pool
-        return next(self._others(tried, self.far if is_read or self.far_takes_writes else ()), None)
+        return next(self._others(tried, self.remote if is_read or self.remote_takes_writes else ()), None)
 
-    def _others(self, tried: Collection[HostPool], far: Sequence[HostPool]) -> Iterator[HostPool]:
-        stand_ins = [pool for pool in self.stand_ins if pool.is_active]
-        if not any(pool in tried for pool in stand_ins):
-            yield from stand_ins
-        yield from (pool for pool in far if pool.is_active and pool not in tried)
-        yield from (pool for pool in (*self.near, *stand_ins, *far) if pool.is_active)
+    def _others(self, tried: Collection[HostPool], remote: Sequence[HostPool]) -> Iterator[HostPool]:
+        non_owners = [pool for pool in self.non_owners if pool.is_active]
+        if not any(pool in tried for pool in non_owners):
+            yield from non_owners
+        yield from (pool for pool in remote if pool.is_active and pool not in tried)
+        yield from (pool for pool in (*self.near, *non_owners, *remote) if pool.is_active)
         resting = [pool for pool in self.near if pool.state is not State.DRAINING]
         yield from sorted(resting, key=tried.__contains__)
 
@@ -59,25 +59,25 @@ class Ring:
         for pool in pools:
             circles.setdefault((pool.host.datacenter, pool.host.rack), {}).update(dict.fromkeys(pool.host.tokens, pool))
         near = _turned(sorted(rack for rack in circles if rack[0] == home[0] and rack != home), turn)
-        far = _turned(sorted(rack for rack in circles if rack[0] != home[0]), turn)
+        remote = _turned(sorted(rack for rack in circles if rack[0] != home[0]), turn)
         if config.other_datacenters == "never" or not config.max_failovers:
-            far = []
+            remote = []
         racks = [home, *near[: config.max_failovers]]
         relays = config.max_failovers and not config.connect_to_datastore
         nodes = list(dict.fromkeys(pool for rack in racks for pool in circles[rack].values())) if relays else []
         tokens = {rack: sorted(circle) for rack, circle in circles.items()}
-        self._ends = sorted({token for rack in (*racks, *far) for token in tokens[rack]})
+        self._ends = sorted({token for rack in (*racks, *remote) for token in tokens[rack]})
         made: dict[tuple[HostPool, ...], Replicas] = {}
         self._replicas = []
         for end in self._ends:
             owners = tuple(
                 circles[rack][tokens[rack][bisect_left(tokens[rack], end) % len(tokens[rack])]]
-                for rack in (*racks, *far)
+                for rack in (*racks, *remote)
             )
             if owners not in made:
-                stand_ins = [pool for pool in nodes if pool not in owners]
+                non_owners = [pool for pool in nodes if pool not in owners]
                 here, elsewhere = owners[: len(racks)], owners[len(racks) :]
-                made[owners] = Replicas(here, elsewhere, stand_ins, config.other_datacenters == "always")
+                made[owners] = Replicas(here, elsewhere, non_owners, config.other_datacenters == "always")
             self._replicas.append(made[owners])
         self._replicas.append(self._replicas[0])  # beyond the last token
         self.all = list(made.values())
@@ -95,7 +95,7 @@ class Ring:
         return next(self._anywhere)
 
     def cover(self) -> list[Replicas]:
-        """Who together have each key once. Where racks are cut differently, no other rack can stand in for one host."""
+        """Return hosts that together have each key once. If the racks' tokens differ, those hosts have no failover."""
         shares = list(dict.fromkeys(tuple(replicas.near) for replicas in self.all))
         if len({pool for share in shares for pool in share}) < sum(map(len, shares)):
             shares = list(dict.fromkeys(share[:1] for share in shares))

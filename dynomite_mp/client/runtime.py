@@ -1,4 +1,4 @@
-"""What the shared coroutines need of their surroundings, and those of an application without an event loop.
+"""The runtime interface of the shared coroutines, and its implementation without an event loop.
 
 There every wait blocks, so a coroutine never suspends, and `finish` runs it to its end in one step.
 """

@@ -205,7 +205,7 @@ class DynoRedis(redis.asyncio.Redis):
         """In the order in which they are asked."""
         pool = self.connection_pool
         replicas = pool.plans.replicas_of(await pool.cluster.ring(), [(("GET", key), {})])
-        return [one.host for one in (*replicas.near, *replicas.far)]
+        return [one.host for one in (*replicas.near, *replicas.remote)]
 
     def stats(self) -> dict[str, Any]:
         return self.connection_pool.cluster.figures()

@@ -1,4 +1,4 @@
-"""The surroundings of a client in an event loop."""
+"""The runtime of a client in an event loop."""
 
 import asyncio
 import logging
