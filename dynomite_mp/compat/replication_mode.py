@@ -80,7 +80,7 @@ class ReplicationMode:
         self._refusal: ConfigError | None = None
         self._switch: Switch | None = None  # from when the first io worker knows of replicas
         self._task: asyncio.Task[None] | None = None
-        self._news = asyncio.Event()
+        self._update_event = asyncio.Event()
         self._has_started = asyncio.Event()
         self._topology: Topology | None = None
         self._name = self._ring = ""
@@ -151,7 +151,7 @@ class ReplicationMode:
             self._current.discard(member_of(link.node))
             self._asked.discard(member_of(link.node))
             self.fanout.primary.ranks.pop(link.node.address.encode(), None)  # it may return as another process
-            self._news.set()
+            self._update_event.set()
         if link.is_up and link.times_up > 1:
             self.catch_up.check()
 
@@ -176,11 +176,11 @@ class ReplicationMode:
             self.fanout.state.write_gate = HOLD
             self.catch_up.begin([link.node.address for link in self._links() if link.same_dc])
         while not switch.has_log or switch.phase is Phase.UNDECIDED:
-            self._news.clear()
+            self._update_event.clear()
             await self._step(switch)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(URGENT_S if switch.is_urgent else POLL_S):
-                    await self._news.wait()
+                    await self._update_event.wait()
         self._has_started.set()
 
     async def _step(self, switch: Switch) -> None:
@@ -296,7 +296,7 @@ class ReplicationMode:
     def _tell_peers(self) -> None:
         self._asked.clear()
         self._ask(self._links())
-        self._news.set()
+        self._update_event.set()
 
     def _on_answer(self, name: str, reply: bytes) -> None:
         try:
@@ -310,12 +310,12 @@ class ReplicationMode:
         with contextlib.suppress(ProtocolError):
             name, report = _report_in(question)
             if name in self._current and report != self._reports[name]:
-                self._news.set()
+                self._update_event.set()
         return answer_of(self._packed())
 
     def _note(self, name: str, report: Report) -> None:
         if name not in self._current or report != self._reports[name]:
-            self._news.set()
+            self._update_event.set()
         self._reports[name] = report
         self._current.add(name)
 

@@ -1,14 +1,15 @@
-"""Lanes that are DIRTY, mended: what a replica or a datacenter missed is not known any more, so its nodes compare.
+"""Starts a repair for each DIRTY hint queue. Such a queue has dropped hints, so its target's missing keys are unknown.
 
-    queue of a replica        the replica compares what it owns with the other racks of the datacenter;
-                             without any, with the other datacenters
-    queue of a datacenter    every node of one of its racks compares what it owns, with all datacenters
-    whoever compares         asks all nodes who lacks something: where no stamps are left, that decides
+    queue of a replica       the replica compares its keys with the other racks of the datacenter,
+                             or with the other datacenters if it has no other rack
+    queue of a datacenter    every node of one of its racks compares its keys with all datacenters
 
-What it is not: it does not say when a queue is DIRTY (replication/hint_log), and compares nothing itself (rounds).
+A repair asks all nodes which replicas are stale. That decides a difference whose timestamps are no longer known.
+hint_log.pyx marks a queue as DIRTY, and workers/replication/repair/ runs the repair.
 
-Invariants: a queue is clean only when all of these comparisons have ended with nothing different and nobody left out,
-and nothing more was given up since they began; a queue whose nodes cannot be asked is tried again after AGAIN_S.
+Invariants:
+- a queue is clean only if its repairs reached every replica and left no difference, and it dropped no hint meanwhile;
+- a repair that fails is tried again after AGAIN_S.
 """
 
 import asyncio
@@ -52,7 +53,7 @@ class DirtyQueues:
 
     def lacking(self) -> set[str]:
         """Addresses of replicas that may lack writes of which this node kept no record."""
-        return who_lacks(self._topology, self._dirty()) if self._topology is not None else set()
+        return stale_replicas(self._topology, self._dirty()) if self._topology is not None else set()
 
     async def on_lacking(self) -> list[str]:
         """The verb."""
@@ -120,8 +121,8 @@ def who_compares(topology: Topology, name: str) -> tuple[list[Node], list[str]]:
     return nodes, [here.name] if len(here.racks) > 1 else []
 
 
-def who_lacks(topology: Topology, names: Sequence[str]) -> set[str]:
+def stale_replicas(topology: Topology, names: Sequence[str]) -> set[str]:
     """The addresses of these replicas, and of all nodes of these datacenters."""
-    far = {dc.name: dc for dc in topology.datacenters}
-    found = {name for name in names if name not in far}
-    return found.union(node.address for name in names if name in far for rack in far[name].racks for node in rack.nodes)
+    dcs = {dc.name: dc for dc in topology.datacenters}
+    found = {name for name in names if name not in dcs}
+    return found.union(node.address for name in names if name in dcs for rack in dcs[name].racks for node in rack.nodes)

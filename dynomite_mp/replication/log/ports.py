@@ -1,4 +1,4 @@
-"""What the replication log needs from its surroundings. The io worker provides it, and so does the simulator."""
+"""The I/O interfaces of the replication log. The io worker implements them, and so does the simulator."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import IntEnum
@@ -48,7 +48,7 @@ class Records(Protocol):
 
     @property
     def was_damaged(self) -> bool:
-        """Whether it was found torn or damaged when it was opened."""
+        """Return whether the file was torn or damaged when it was opened."""
 
     def append(self, records: Sequence[bytes]) -> None:
         """Without records, it only makes sure that the disk has room for the next ones."""
@@ -83,7 +83,7 @@ class Changes(Protocol):
 
     @property
     def span(self) -> tuple[int, int]:
-        """It has the keys of the entries behind the first number, up to the second."""
+        """Return the range of entries whose keys the table has: after the first number, up to the second."""
 
     @property
     def size_bytes(self) -> int: ...
@@ -126,14 +126,14 @@ class Disk(Protocol):
 
     @property
     def is_copy(self) -> bool:
-        """Whether the files were copied or restored since `claim`, so that they may be older than the replica was."""
+        """Return whether the files were copied or restored since `claim`, and so may be stale."""
 
     def claim(self) -> None:
         """Mark the files as this replica's own."""
 
     @property
     def noted_clock_ms(self) -> int:
-        """The last argument of `note_clock`, also from an earlier process; 0: none."""
+        """Return the last argument of `note_clock`, also from an earlier process, or 0 if there is none."""
 
     def note_clock(self, reading_ms: int) -> None:
         """Store this number without using any space, so that it works on a full disk."""
@@ -154,13 +154,13 @@ class Host(Protocol):
     def wall_us(self) -> int: ...
 
     def nonce(self) -> int:
-        """A random number from 2**40 to 2**62."""
+        """Return a random number from 2**40 to 2**62."""
 
     def disk(self, shard: Shard) -> Disk: ...
     def datastore(self, shard: Shard) -> Datastore: ...
 
     def keys_in(self, shard: Shard) -> Callable[[bytes], bool]:
-        """The test whether a key is of that shard, in any datacenter."""
+        """Return a function that tests whether a key belongs to the shard, in any datacenter."""
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
         """Sends it on the shard's datastore connection. Replica.on_replies gets the replies."""
@@ -169,7 +169,7 @@ class Host(Protocol):
         """Best effort."""
 
     def send_now(self, member: str, frame: bytes) -> None:
-        """The same, without waiting for the end of the turn."""
+        """Send a frame without waiting for the end of the turn."""
 
     def reconnect(self, member: str) -> None:
         """That node is running, so a connection to it that is down must not wait out its backoff."""
@@ -182,7 +182,7 @@ class Host(Protocol):
         """These replicas have every write that this node has been answered, so it may read from them directly."""
 
     def serve_reads(self, shard: Shard, is_readable: bool) -> None:
-        """Whether this node's datastore may answer such reads."""
+        """Set whether this node's datastore may answer such reads."""
 
     @property
     def on_written(self) -> Callable[[Sequence[bytes]], None]:

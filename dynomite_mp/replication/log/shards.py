@@ -49,13 +49,13 @@ def place_in(member: str) -> tuple[str, str, str]:
 
 
 def has_generation(member: str) -> bool:
-    """Whether a change of the topology has prepared its logs."""
+    """Return whether a change of the topology has prepared the member's logs."""
     found = TOKEN_PART.search(member)
     return found is not None and "." in found[0]
 
 
 def is_configured(shard: str) -> bool:
-    """Whether a shard of this name comes from the seeds, and not from a change of the topology."""
+    """Return whether a shard of this name comes from the seeds, and not from a change of the topology."""
     return "." not in shard
 
 
@@ -64,7 +64,7 @@ def datacenter_of(member: str) -> str:
 
 
 def has_replicas(topology: Topology) -> bool:
-    """Whether the cluster needs the log: a key is kept by more than one node, or keys have been moved."""
+    """Return whether the cluster needs the log: a key is kept by more than one node, or keys have been moved."""
     return len(topology.datacenters) > 1 or len(topology.local_dc.racks) > 1 or topology.local.generation > 0
 
 
@@ -98,7 +98,7 @@ class ShardMap:
 
 
 def shard_counts(topology: Topology) -> dict[Node, int]:
-    """The number of shards of each node. A cluster without replicas has no log, and no shards."""
+    """Return the number of shards of each node. A cluster without replicas has no log, and no shards."""
     if not has_replicas(topology):
         return {}
     counts = Counter(member for dc in topology.datacenters for shard in shards_of(dc) for member in shard.members)

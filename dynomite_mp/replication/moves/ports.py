@@ -1,4 +1,4 @@
-"""What a move needs from its surroundings. The first io worker provides it, and so does the simulator."""
+"""The I/O interfaces of a move. The first io worker implements them, and so does the simulator."""
 
 import json
 import logging

@@ -3,7 +3,7 @@
 It connects `GossipSockets` (the protocol on its sockets), the rings (links and gossip text that io
 workers see, topologies for everybody) and the node's identity, which outlives its processes.
 
-The protocol itself is in cluster/gossip/membership.py. Without `enable_gossip` the seeds are the cluster.
+The protocol itself is in membership/gossip/membership.py. Without `enable_gossip` the seeds are the cluster.
 
     io, replication --LINK_STATE, GOSSIP_TEXT--> GossipSockets <--UDP--> other nodes
     supervisor      --CONTROL set node_state-->       |

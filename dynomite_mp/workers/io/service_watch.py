@@ -39,7 +39,7 @@ from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 log = logging.getLogger("dynomite_mp.io")
 
 LOOK_S: Final = 0.08  # the worker's timer is a little slower
-RENEW_S: Final = 1.0  # for what is no news to the log, such as offsets and the addresses of peers
+RENEW_S: Final = 1.0  # for changes that the log does not report, such as offsets and the addresses of peers
 ASK_AGAIN_S: Final = 0.5  # until a node has answered, its address is a guess, which is wrong behind NAT
 REPORT_VALID_S: Final = 3.0  # an obstacle is reported each second, and the report of its end may be lost
 START_S: Final = 10.0  # for the other nodes to start too

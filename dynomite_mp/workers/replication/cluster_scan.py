@@ -114,9 +114,9 @@ class ClusterScan:
 
     def swap(self, topology: Topology) -> None:
         self._topology = topology
-        local, *far = topology.datacenters
+        local, *remote = topology.datacenters
         place = local.racks.index(topology.local_rack)
-        racks = [*local.racks[place:], *local.racks[:place], *(rack for dc in far for rack in dc.racks)]
+        racks = [*local.racks[place:], *local.racks[:place], *(rack for dc in remote for rack in dc.racks)]
         self._racks = [(rack, continuum_of(rack)) for rack in racks]
         self._last_scanned.clear()
 

@@ -208,8 +208,8 @@ class ReplicationWorker(Worker):
 
         The io worker reloads them in order with other writes.
         """
-        far = {node.address: node.dc for node in self._topology.nodes() if node.dc != self._topology.local.dc}
-        datacenter = min((far.get(source, "") for source in sources), default="")
+        remote = {node.address: node.dc for node in self._topology.nodes() if node.dc != self._topology.local.dc}
+        datacenter = min((remote.get(source, "") for source in sources), default="")
         if self._fanout is not None:
             return await self._fanout.copy(keys, sources, datacenter, self._reload)
         return await self._reload(keys, datacenter)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dynomite_mp.compat.fanout.incomplete_logs import who_lacks
+from dynomite_mp.compat.fanout.incomplete_logs import stale_replicas
 from dynomite_mp.config.reading import Address
 from dynomite_mp.errors import StoreError
 from dynomite_mp.membership.topology import Node, Topology
@@ -153,7 +153,7 @@ def test_only_the_compared_peer_makes_a_tree_but_all_are_judged(cluster: Cluster
     assert [address for address, _, _ in cluster.mended] == [OWN], "the majority is against us"
 
 
-def test_who_lacks_writes_is_mended_by_whoever_does_not(cluster: Cluster) -> None:
+def test_a_stale_replica_is_repaired_from_a_current_one(cluster: Cluster) -> None:
     """A write that only this node has, and no stamps: it was cut off, and was started anew."""
     (key,) = own_keys(cluster, 1)
     cluster.own.held[key] = KeyState(2)
@@ -201,15 +201,15 @@ def test_datacenters_mend_only_their_own_racks_while_writes_wait_between_them(
     assert found.keys_left == 0
 
 
-def test_who_lacks_something_is_known_by_replica_and_by_datacenter() -> None:
+def test_stale_replicas_are_known_by_replica_and_by_datacenter() -> None:
     nodes = [
         Node(dc, rack, f"10.{dc[2]}.{rack[1]}.1", 8101, (0,), is_local=(dc, rack) == ("dc1", "r1"))
         for dc in ("dc1", "dc2")
         for rack in ("r1", "r2")
     ]
     topology = Topology.build(nodes)
-    assert who_lacks(topology, ["10.1.2.1:8101"]) == {"10.1.2.1:8101"}
-    assert who_lacks(topology, ["dc2", "10.1.2.1:8101"]) == {"10.1.2.1:8101", "10.2.1.1:8101", "10.2.2.1:8101"}
+    assert stale_replicas(topology, ["10.1.2.1:8101"]) == {"10.1.2.1:8101"}
+    assert stale_replicas(topology, ["dc2", "10.1.2.1:8101"]) == {"10.1.2.1:8101", "10.2.1.1:8101", "10.2.2.1:8101"}
 
 
 def test_ranges_survive_the_message() -> None:
