@@ -20,6 +20,8 @@ Invariants:
 - a page is merged only in a form that the datastore can read, because its marks and positions claim the values;
 - a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
   catch up. If the source cannot do that either, an operator decides;
+- before its positions claim a lost write of its own that the source has skipped, a shard looks for the result in the
+  other reachable datacenters. Otherwise it would answer the source's request with an older value;
 - keys without a position leave the shard only if no datacenter has followed its log, or by an operator's order. They
   may be an old copy, which would undo deletions;
 - such keys are replaced only by a source that has all writes of the shard's former log, or by an operator's order.
@@ -31,10 +33,9 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
-from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Keys, RemoteFetch, RemoteStatus, RemoteValues
-from dynomite_mp.replication.copy import FULL, Pass
+from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.datacenters import old_keys, rollbacks
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
 from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
@@ -55,8 +56,6 @@ PAGES_AHEAD: Final = 8
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 ABSENT_SILENCES: Final = 4  # longer than an election
 PATIENCE_SILENCES: Final = 4
-CHANGED: Final = Pass(which=Keys.CHANGED)
-"""It also follows a scan of all keys, for the marks of the deleted ones."""
 Sources = dict[Shipper, RemoteStatus]
 
 
@@ -74,6 +73,7 @@ class CatchUp:
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
         self._blocked: list[Shipper] = []
+        self._searched: set[tuple[int, int]] = set()  # see Round.search
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
         self._held = {} if copy.has_position else old_keys.held_writes(copy, positions.place)
@@ -144,6 +144,8 @@ class CatchUp:
         told = (one.status.origins for one in self._shippers.values() if one.status)
         self.forks = rollbacks.forks_in((self._copy.origins, *told))
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
+        if (spread := self.floors.spread()) and all(map(self.has_supplied, self._shippers.values())):
+            self._left |= spread
         self._blocked, self.coming = [], {}
         if self._is_outdated:
             sources = self._successors(sources)
@@ -349,11 +351,28 @@ class CatchUp:
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
+    def _starts_search(self, own: Round, values: RemoteValues) -> bool:
+        """Interrupt the catch-up, and fetch the keys of the shard's lost writes from a third datacenter."""
+        positions, place, source = self._positions, self._positions.place, own.sources[0].shipper.remote.place
+        own.needs_result = own.needs_result or awaits_result(values, positions.now(source), place)
+        for other in sorted(positions.sharing[source] - {place, source}) if own.needs_result else ():
+            one = self._shippers[other]
+            if not (one.status and one.status.supplies) or (positions.origin, one.status.origin) in self._searched:
+                continue
+            theirs = {**self._vector_of(one, one.status), one.status.origin: UNLIMITED}
+            if is_ahead(theirs, positions.now(other), place) and self._mode(one, one.status) is Mode.MERGES:
+                logged = {origin: last for origin, last in theirs.items() if place_of(origin) != place}
+                self._round = Round(Mode.MERGES, deque([Source(one, one.target)]), logged)
+                self._round.search = positions.origin, one.status.origin
+                return True
+        return False
+
     def next_job(self) -> Job[None] | None:
         own = self._round
         if own is None or own.fetch is not None or not own.sources:
             return None
-        if self.forks and not self._copy.log.index(self._copy.log.last):  # so that no client waits for all of it
+        needs_marks = self.forks or (own.has_keys is None and self._positions.copied_at(self._copy.log.last))
+        if needs_marks and not self._copy.log.index(self._copy.log.last):  # so that no client waits for all of it
             return self._copy.datastore.pause()
         if own.has_keys is None or own.passes[0].is_own:
             return self._look(own)
@@ -363,7 +382,7 @@ class CatchUp:
     def _look(self, own: Round) -> Job[None]:
         if own.has_keys is None:
             own.has_keys = own.mode is not Mode.FILLS or (yield from self._copy.has_keys())
-            self._plan(own, is_full=own.mode is not Mode.MERGES)
+            own.plan(is_full=own.mode is not Mode.MERGES)
             return
         assert isinstance(own.cursor, int)
         own.own_after, keys = yield from self._copy.datastore.scan(own.cursor, 4 * PAGE_KEYS_MOST)
@@ -375,11 +394,6 @@ class CatchUp:
         else:
             own.passes.popleft()
             own.cursor = 0
-
-    def _plan(self, own: Round, *, is_full: bool) -> None:
-        deletes = own.has_keys and own.mode is not Mode.ADDS and not own.keeps_keys
-        scans = FULL[: 1 + bool(deletes)] if is_full else ()
-        own.passes, own.is_full, own.cursor, own.fetch = deque((*scans, CHANGED)), is_full, 0, None
 
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
         shipper, (_, term) = own.sources[0]
@@ -436,11 +450,13 @@ class CatchUp:
         if mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen):
             self._round = None
             return None
+        if mode is Mode.MERGES and not own.logged and self._starts_search(own, values):
+            return None
         mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.lacking(shipper)
         values = values._replace(floor=joined(values.floor, unnamed))  # a copied floor may hide a deletion
         if not (own.is_full or own.logged or covers(mine, values.floor)):
             log.warning("shard %s: %s does not know which keys have changed, and sends all", self._name, self.source)
-            self._plan(own, is_full=True)
+            own.plan(is_full=True)
             return None
         is_first, first = not own.results, own.results.setdefault(place, values.seen)
         is_plain = mode is Mode.FILLS and covers(first, values.floor)
@@ -460,7 +476,8 @@ class CatchUp:
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         is_last = self._advance(own, values)
         if is_last:
-            origins |= self._result(own)
+            self._searched |= {own.search} if own.search else set()
+            origins |= own.result(positions, self._copy.origins)
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
         if mode is Mode.REPLACES and (is_first or is_last):  # a third datacenter may have the writes that are given up
             origins |= positions.new_base()
@@ -478,22 +495,4 @@ class CatchUp:
             own.cursor = own.cursor if own.fetch.keys else values.cursor
             self._send(own, own.fetch._replace(until=own.index + PAGES_AHEAD, have={}, keys=(), is_credit=True))
             return False
-        own.cursor, own.fetch = own.own_after if own.fetch.keys else 0, None
-        if not own.cursor:
-            own.passes.popleft()
-        if not own.passes:
-            own.sources.popleft()
-            self._plan(own, is_full=True)
-        return not own.sources
-
-    def _result(self, own: Round) -> dict[int, int]:
-        if own.logged:
-            return own.notices
-        if own.mode is Mode.ADDS:
-            bases = {place: {one: n for one, n in seen.items() if is_base(n)} for place, seen in own.results.items()}
-            return self._positions.raised(bases)
-        origins = self._positions.raised(own.results) | own.notices
-        if own.mode is Mode.FILLS:
-            origins[FILL] = self._copy.origins.get(FILL, 0) // 2 * 2 + 2
-            origins |= {slot(Slot.FLOOR, one): last for one, last in own.floor.items() if not is_base(last)}
-        return origins | self._positions.new_base() if own.keeps_keys else origins
+        return own.end_fetch()

@@ -72,9 +72,9 @@ def judge(
     """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin. `absent` are
     the places that answer no request. `asked`: the place whose value the key waits for; see missing_values.py."""
     supplier, seen = theirs.supplier, page.values.seen
-    has_result = bool(asked) and not (supplier or _is_ahead(page.mine, seen, asked))
+    has_result = bool(asked) and not (supplier or is_ahead(page.mine, seen, asked))
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
-    if supplier not in (0, place_of(own), *absent) and (verdict.takes or _is_ahead(seen, page.mine, supplier)):
+    if supplier not in (0, place_of(own), *absent) and (verdict.takes or is_ahead(seen, page.mine, supplier)):
         return verdict._replace(asks=supplier)
     if not asked or verdict == Verdict() or (has_result and verdict.takes):
         return verdict
@@ -89,7 +89,12 @@ def has_lost_write(page: Page, theirs: Marks, own: int) -> bool:
     return theirs.supplier == place_of(own) and page.mode is Mode.FILLS
 
 
-def _is_ahead(vector: Seen, other: Seen, place: int) -> bool:
+def awaits_result(values: RemoteValues, mine: Seen, place: int) -> bool:
+    """Whether the source waits for a value from that place, and has writes that the place has lost."""
+    return is_ahead(values.seen, mine, place) and any(Marks.unpacked(row[2]).supplier == place for row in values.rows)
+
+
+def is_ahead(vector: Seen, other: Seen, place: int) -> bool:
     return any(place_of(origin) == place and last > other.get(origin, 0) for origin, last in vector.items())
 
 

@@ -91,6 +91,7 @@ class Peering:
         self._has_begun = False
         self._begins_with = self._last_page = 0  # entries
         self._fork: int | None = None  # another datacenter has merged other entries behind this one
+        self._inherited = copy.log.last  # the last entry of earlier leaders
         self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
         self.is_behind = len(shard.members) == 1
         self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
@@ -198,8 +199,18 @@ class Peering:
         """Notice a rollback of which the shard's replicas know nothing."""
         entries = self._copy.log
         is_ahead = self._positions.last_held(status.origins) > entries.number_of(entries.last)
-        if (is_new or is_ahead) and (fork := self._positions.fork_before(status.origins)) is not None:
+        fork = self._positions.fork_before(status.origins) if is_new or is_ahead else None
+        if fork is None and is_new and self._may_reuse_origin and self._positions.has_lost_origin(status.origins):
+            fork = self._inherited
+        if fork is not None:
             self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
+
+    @property
+    def _may_reuse_origin(self) -> bool:
+        """Whether this leader continues an origin that may have ended. Release 0.3.0 stores no former origins."""
+        has_old_release = any(one.status.first is None for one in self.shippers if one.status)
+        is_inherited = self._positions.start < self._inherited and not self._begins_with
+        return is_inherited and not (self.is_filling or has_old_release)
 
     def _misses_writes(self) -> bool:
         """Whether a datacenter that can stand in for this shard has writes from before this leader's start."""
@@ -308,9 +319,10 @@ class Peering:
         if page.has_history:
             yield from history.read(page.place, values.seen, may_skip=False)
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
-            marks = dict((yield from history.look_up(page.place, values.seen, (row[0] for row in values.rows), floor)))
+            keys = (row[0] for row in values.rows)
+            marks = dict((yield from history.look_up(page.place, values.seen, keys, floor, is_page=True)))
         if page.mode is Mode.REPLACES:
-            given_up = self.catch_up.floors.copied(page.place)
+            given_up = self.catch_up.floors.given_up(page.place)
             for own in marks.values():
                 own.writes = {one: mark for one, mark in own.writes.items() if mark.number > given_up.get(one, 0)}
         if page.has_history and (forks := self.catch_up.forks):

@@ -5,9 +5,14 @@ If a second source lacks those writes and sends all keys too, nothing shows whic
 floor passes on with the values to the next shard that copies them.
 
 Invariant: a shard merges the writes below a source's floor only if that source has the writes below all copied floors.
+
+A floor is orphaned if its source loses those writes before the catch-up ends. No vector may ever cover it, but the
+copied values still have the writes. So it counts until all datacenters have fetched those values. It does not count
+against a source with a lower floor, because the marks of the copied values show that they are newer.
 """
 
 from collections.abc import Mapping
+from functools import reduce
 
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
@@ -42,20 +47,41 @@ class Floors:
         """Return the origins that record the floor of a source whose values the shard takes."""
         return {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.lacking(source).items()}
 
-    def copied(self, place: int) -> Seen:
-        """Return the copied floors for the keys of that shard. The floor of an unfinished catch-up stops counting when
-        its source has lost those writes, because no vector will ever cover it."""
-        mine, found = self._positions.now(place), Seen()
-        for source in self._positions.sharing[place] & self._shippers.keys():
-            floor = {origin: self._copy.origins.get(slot(Slot.FLOOR, origin, source), 0) for origin in mine}
-            if status := self._shippers[source].status:
-                held = joined(mine, self._positions.shared(source, status.origins, source))
-                floor = {one: last if one == status.origin else min(last, held[one]) for one, last in floor.items()}
-            found = joined(found, floor)
+    def _of_source(self, source: int, mine: Seen) -> tuple[Seen, Seen]:
+        """Return the floor copied from that place, and the part of it that a vector can still cover."""
+        origins = self._copy.origins
+        floor = {origin: last for origin in mine if (last := origins.get(slot(Slot.FLOOR, origin, source)))}
+        if not (floor and (status := self._shippers[source].status)):
+            return floor, floor
+        held = joined(mine, self._positions.shared(source, status.origins, source))
+        kept = {one: last if one == status.origin else min(last, held[one]) for one, last in floor.items()}
+        spread = {one: kept[one] for one in floor if origins.get(slot(Slot.SPREAD, one, source), 0) >= floor[one]}
+        return floor | spread, kept
+
+    def _copied(self, place: int) -> list[tuple[Seen, Seen]]:
+        """Return the copied floors for the keys of that shard."""
+        mine = self._positions.now(place)
+        return [self._of_source(source, mine) for source in self._positions.sharing[place] & self._shippers.keys()]
+
+    def given_up(self, place: int) -> Seen:
+        """Return the copied floors whose values an operator gives up by choosing that shard."""
+        return reduce(joined, (floor for floor, _ in self._copied(place)), Seen())
+
+    def spread(self) -> dict[int, int]:
+        """Return the origins that end the orphaned floors, once all datacenters have fetched the changed keys."""
+        found: dict[int, int] = {}
+        for source in self._shippers if slot(Slot.COPIED) in self._copy.origins else ():
+            floor, kept = self._of_source(source, self._positions.now(source))
+            found |= {slot(Slot.SPREAD, one, source): last for one, last in floor.items() if last > kept[one]}
         return found
 
     def may_merge(self, source: Shipper, vector: Seen) -> bool:
         """Whether the shard can tell which values of a source with that vector are stale."""
-        place = source.remote.place
-        knows_own = covers(vector, self._positions.floor(place))
-        return knows_own and (not self.lacking(source) or covers(vector, self.copied(place)))
+        place, positions = source.remote.place, self._positions
+        if not covers(vector, positions.floor(place)):
+            return False
+        lacking = self.lacking(source)
+        return not lacking or all(
+            covers(vector, kept if covers(floor, lacking) and not positions.has_lost_marks else floor)
+            for floor, kept in self._copied(place)
+        )

@@ -150,12 +150,18 @@ class MergeHistory:
 
     # ---- one entry or page
 
-    def look_up(self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None) -> Job[Mapping[bytes, Marks]]:
+    def look_up(
+        self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None, *, is_page: bool = False
+    ) -> Job[Mapping[bytes, Marks]]:
         """Make the window ready for these keys. Return the marks of the writes that it does not have.
 
         `floor`: see Positions.floor; None: that of the shard."""
         window, positions = self.window, self._positions
         is_covered, ranges = self._is_covered(place, seen), positions.ranges()
+        if is_page and not covers(seen, positions.shared(place, positions.copied_at(window.since))):
+            is_covered = False  # the window has dropped values of an unfinished catch-up, which the source may lack
+            while not self._copy.log.index(window.since):
+                yield from self._copy.datastore.pause()
         if floor is None:
             floor = positions.floor(place)
         floor = {} if covers(seen, floor) else floor

@@ -47,6 +47,7 @@ class Slot(IntEnum):
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
+    SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
 
 
 class Sync(IntEnum):

@@ -99,6 +99,11 @@ class Positions:
         forks = (self._fork_before(*one) for one in (merged, (paged, clock if is_later else 0), held))
         return next((fork for fork in forks if fork is not None), None)
 
+    def has_lost_origin(self, theirs: Mapping[int, int]) -> bool:
+        """Whether another datacenter has entries of an origin of this shard that the shard does not know."""
+        own = {one for one, last in remote_origins(theirs).items() if last and place_of(one) == self.place}
+        return bool(own - {self.origin, *self._copy.origins})
+
     def last_held(self, theirs: Mapping[int, int]) -> int:
         """Return the last number of this origin whose writes a shard may have, also from an unfinished catch-up."""
         origin = self.origin
@@ -163,6 +168,14 @@ class Positions:
             seen = joined(seen, {one: min(last, most) for one, last, most in paged if most})
         return self._with_own(seen, self._copy.log.number_of(seq))
 
+    def copied_at(self, seq: int) -> Seen:
+        """Return the writes that copied values may have had behind that entry, and that the positions still lack."""
+        return self._unclaimed(self._seen_at(seq)) if slot(Slot.COPIED) in self._copy.origins else {}
+
+    def _unclaimed(self, seen: Seen) -> Seen:
+        mine = remote_origins(self._copy.origins).items()
+        return {one: most for one, last in mine if (most := seen.get(slot(Slot.COPIED, one), 0)) > last}
+
     def _seen_at(self, seq: int) -> Seen:
         entry = self._entry(max(seq, self._copy.log.first)) if seq else None
         return entry.seen if entry else self.seen(self._copy.origins) if seq else {}
@@ -201,19 +214,28 @@ class Positions:
             return candidates.start + len(candidates) - 1
         return candidates.start + bisect_left(candidates, True, key=is_unseen) - 1
 
-    def floor(self, place: int) -> Seen:
-        """Return the vector of the writes whose keys neither the log nor the table of changed keys names."""
-        log, origins = self._copy.log, self._copy.origins
+    def _seen_at_floor(self) -> Seen:
+        log = self._copy.log
         after = log.known_after
         if self._floor[0] != (after, self.origin):
             row = log.changes.get([FLOOR_KEY]).get(FLOOR_KEY) if after + 1 < log.first else None
             seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
             self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
+        return self._floor[1]
+
+    @property
+    def has_lost_marks(self) -> bool:
+        """Whether the shard no longer knows which values it has from an unfinished catch-up."""
+        return bool(self._unclaimed(self._seen_at_floor()))
+
+    def floor(self, place: int) -> Seen:
+        """Return the vector of the writes whose keys neither the log nor the table of changed keys names."""
+        origins, seen = self._copy.origins, self._seen_at_floor()
         copied = {one: last for one in remote_origins(origins) if (last := origins.get(slot(Slot.FLOOR, one), 0))}
         # The log may have dropped the first pages of a catch-up, and the positions have risen only with the last.
-        paged = ((one, last, self._floor[1].get(slot(Slot.COPIED, one), 0)) for one, last in self.now(place).items())
+        paged = ((one, last, seen.get(slot(Slot.COPIED, one), 0)) for one, last in self.now(place).items())
         copied = joined(copied, {one: min(last, most) for one, last, most in paged if most and not is_base(most)})
-        return self.shared(place, joined(self._floor[1], copied))
+        return self.shared(place, joined(seen, copied))
 
     def may_have_copied(self, origin: int, number: int) -> bool:
         """Whether a value may already have that entry's writes, and the shard has lost the marks that say so."""

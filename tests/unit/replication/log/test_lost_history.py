@@ -12,7 +12,7 @@ from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.runs import FAULTS, partition
 from tests.sim.log.scripts import stored
-from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
+from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader, overflow, write
 
 
 def copy_until(machine, key):
@@ -47,7 +47,7 @@ def test_requests_for_a_value_do_not_multiply_while_datacenters_wait_for_an_oper
 @pytest.mark.parametrize("chosen", [0, 1])
 def test_a_third_datacenter_does_not_choose_between_two_that_have_lost_their_logs(chosen):
     world, third, *sides = two_lost_logs()
-    assert world.run(15, lambda: all(any(row.gives_up for row in recovery_rows(one.node)) for one in (third, *sides)))
+    assert world.run(15, lambda: all(map(waits_for_operator, (third, *sides))))
     assert [stored(machine, machine.datacenter) for machine in sides] == [b"new", b"new"]
     third.happen(third._life, third.node.decide, Decide(leader=sides[chosen].member))
     world.run(5)
@@ -142,3 +142,125 @@ def test_a_write_is_not_repeated_on_a_copied_value_whose_marks_are_lost(arrives_
     world.run(3)
     settled(world)
     assert [stored(one, "a"), stored(other, "b9")] == [b"1", b"v"]
+
+
+def waits_for_operator(machine):
+    return any(row.gives_up for row in recovery_rows(machine.node))
+
+
+def orphaned_floor(*unsent):
+    """`one` copies `a` from a source without a log, which is then restored. `third` has lost its log too."""
+    world, one, source, third = datacenters(3)
+    write(source, "SET a old", "MSET " + " ".join(f"b{number} v" for number in range(80)))
+    settled(world)
+    keys, disks = source.store.snapshot(), source.files()
+    one.kill()
+    write(third, "SET c v")
+    world.run(0.3)
+    source.kill()
+    write(third, *unsent)
+    third.kill()
+    source.start()
+    write(source, "SET a new", "SET filler v")
+    source.kill()
+    source.disks, third.disks = {}, {}
+    source.start()
+    one.start()
+    with mock.patch.object(catch_up, "PAGES_AHEAD", 1):
+        assert world.run(5, lambda: stored(one, "a") == b"new")
+    world.run(0.01)
+    source.kill()
+    source.store.keys = keys
+    source.restore(disks)
+    third.start()
+    world.run(4)
+    source.start()
+    return world, one, third
+
+
+def test_a_copied_value_whose_source_has_lost_it_is_not_replaced_without_an_operator():
+    world, one, third = orphaned_floor("SET d v", "SET filler v")
+    assert world.run(15, lambda: waits_for_operator(one))
+    assert [stored(one, "a"), stored(third, "d")] == [b"new", b"v"]
+    one.happen(one._life, one.node.decide, Decide(leader=third.member))
+    world.run(8)
+    settled(world)
+    assert not leader(one).exchange.catch_up.floors.spread()
+
+
+def test_a_copied_value_whose_source_has_lost_it_wins_against_a_lower_floor():
+    world, one, third = orphaned_floor()
+    world.run(8)
+    settled(world)
+    assert [stored(third, "a"), stored(one, "c")] == [b"new", b"v"]
+
+
+def test_a_page_meets_the_marks_of_a_copied_value_that_the_window_has_dropped():
+    _, one, _ = orphaned_floor()
+    exchange = leader(one).exchange
+    place = exchange.shippers[-1].remote.place
+    seen = exchange._positions.now(place)
+    exchange.history._begin(exchange._copy.log.last)
+    while not exchange._copy.log.index(exchange._copy.log.last):
+        pass
+    with pytest.raises(StopIteration) as done:
+        next(exchange.history.look_up(place, seen, [b"a"], None, is_page=True))
+    assert done.value.value[b"a"].unseen(seen)
+
+
+def test_a_restored_datacenter_gets_the_result_of_its_lost_rename_from_a_third_one():
+    world, one, skipping, third = datacenters(3)
+    write(one, "SET {k}new new", "SET k old")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    heal = partition(world, [skipping.member], is_one_way=True)
+    partition(world, [third.member], [one.member], is_one_way=True)
+    write(skipping, "SET {k}new concurrent")
+    write(one, "RENAME {k}new k")
+    world.run(0.2)
+    one.kill()
+    assert [stored(skipping, "k"), stored(third, "k")] == [b"old", b"new"]
+    one.store.keys = keys
+    one.restore(disks)
+    heal()
+    heal = partition(world, [one.member], [third.member])
+    with mock.patch.object(Supplier, "next_job", lambda *_: None):
+        one.start()
+        assert world.run(1, lambda: any(row.is_remote for row in recovery_rows(one.node)))
+        world.run(0.3)
+        assert leader(one).exchange.catch_up.source == skipping.datacenter
+        heal()
+        world.run(0.4)
+    world.run(5)
+    settled(world)
+    assert stored(one, "k") == b"new"
+
+
+def test_a_rollback_is_noticed_from_a_later_origin_of_the_shard():
+    world, one, holder, third = datacenters(3)
+    write(one, "SET before v")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    third.kill()
+    write(one, "SET a lost", "SET filler v")
+    world.run(0.3)
+    one.kill()
+    one.disks = {}
+    with mock.patch.object(catch_up.CatchUp, "_choose"):
+        one.start()
+        third.start()
+        write(holder, "SET filler v")
+        world.run(2)  # `third` gets entries of the new origin, and none of the old one
+        one.kill()
+        write(holder, "SET filler v")
+        world.run(1)
+    holder.kill()
+    holder.disks = {}
+    one.store.keys, one.disks = keys, disks
+    one.start()
+    write(one, "SET after v")
+    world.run(3)
+    holder.start()
+    world.run(8)
+    settled(world)
+    assert [stored(third, "a"), stored(holder, "after")] == [b"lost", b"v"]
