@@ -12,9 +12,12 @@ from dynomite_mp.cli.console import conf_option, confirm, fail, load, yes_option
 from dynomite_mp.cli.topology import cluster_name, request
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
+from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.identity import allow_move, last_start
 from dynomite_mp.node.lock import LockedFile
 from dynomite_mp.node.paths import NodePaths
+from dynomite_mp.supervisor.checks import check_owner
+from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.io.log.files import mark_as_copies
 
 if TYPE_CHECKING:
@@ -114,11 +117,14 @@ def _allow_move(config: "Config", *, is_agreed: bool) -> None:
         fail(f"no node has used {paths.data_dir}; check --conf", ExitCode.FAILURE)
     try:
         LockedFile.acquire(paths.lock_file)  # held until this process ends
+        check_owner(config, configured_topology(config), read_stored(paths.data_dir), paths.data_dir)
         confirm(f"give up the writes that only the original of {paths.data_dir} has", is_agreed=is_agreed)
         mark_as_copies(paths.data_dir)
         allow_move(paths.data_dir)
     except (DynomiteError, OSError) as problem:
         fail(str(problem), ExitCode.FAILURE)
+    if not config.enable_gossip:
+        click.echo("first put this node's address into the peers' dyn_seeds and restart them, or it will serve alone")
     click.echo("start this node, and never start the original again")
 
 

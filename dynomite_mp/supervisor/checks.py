@@ -31,7 +31,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
     topology = configured_topology(config)
     data_dir = NodePaths.of(config).data_dir
     stored = read_stored(data_dir)
-    _check_owner(config, topology, stored, data_dir)
+    check_owner(config, topology, stored, data_dir)
     if stored.map is None and not config.join:  # else the seeds do not count
         _check_homes(config, topology)
     if config.has_log and (stored.pinned or not config.join):
@@ -54,7 +54,7 @@ def check(config: Config, environ: Mapping[str, str] = os.environ) -> Credential
     return credentials
 
 
-def _check_owner(config: Config, topology: Topology, stored: Stored, data_dir: Path) -> None:
+def check_owner(config: Config, topology: Topology, stored: Stored, data_dir: Path) -> None:
     """Refuse the data_dir of a member at another address, as on a cloned machine.
 
     The stored nodes would overrule the file. This node would then acknowledge writes in that member's place, while the

@@ -95,7 +95,8 @@ def test_a_clone_without_peers_serves_only_on_the_operators_word(nodes):
     for _ in range(2):  # a restart must not make the address its own
         assert refuses_keys(clone.start())
         clone.stop()
-    assert clone.command("recover", "--moved", "--conf", str(clone.conf_path)).returncode == 0
+    allowed = clone.command("recover", "--moved", "--conf", str(clone.conf_path))
+    assert allowed.returncode == 0 and "the peers' dyn_seeds" in allowed.stdout
     write_at(clone.start())
 
 
@@ -122,6 +123,19 @@ def test_a_node_moves_to_another_address_with_its_disk(nodes):
     write_at(moved.start())
     moved.logged("counts in no clean election")  # the disk could be an older image
     wait_for(lambda: not last_start(moved.directory / "data").has_moved, 30, "the stored address")
+
+
+def test_all_io_workers_serve_after_another_datacenter_has_confirmed_the_address(nodes):
+    moved, peer = nodes.cluster({"dc1": {"r1": 1}, "dc2": {"r1": 1}})
+    moved.conf["io_workers"] = 2
+    peer.start(wait=False)
+    write_at(moved.start())
+    wait_for(lambda: read_stored(moved.directory / "data").pinned, 30, "the stored tokens")
+    moved.stop()
+    last = last_start(data := moved.directory / "data")
+    replace(last, location=last.location._replace(port=PEER_PORT + 10)).write(data)
+    moved.start()
+    wait_for(lambda: all(moved.call("GET", "key1") == b"1" for _ in range(30)), 30, "reads at both workers")
 
 
 def test_the_default_runtime_dir_of_earlier_releases_leads_to_the_datastore(nodes):
@@ -163,6 +177,8 @@ def test_a_new_node_refuses_a_copy_of_a_members_data_dir(nodes):
     for _ in range(2):  # a refused start must not make the directory its own
         assert clone.start(wait=False).wait() == ExitCode.CONFIG_INVALID
     clone.logged(f"belongs to the node {member.host}:{PEER_PORT}")
+    refused = clone.command("recover", "--moved", "--conf", str(clone.conf_path))
+    assert refused.returncode == ExitCode.FAILURE and "belongs to the node" in refused.stderr
     member.start()
 
 

@@ -166,6 +166,12 @@ class WorkerMoves:
         end_s = time.monotonic() + VERDICT_S + redial_s
         while self._context.node_boot > 1 and self._placement.awaits_verdict and time.monotonic() < end_s:
             await asyncio.sleep(POLL_S)
+            self._read_confirmation()
+
+    def _read_confirmation(self) -> None:
+        """A confirmed address holds for the whole node. Only the first io worker has links to other datacenters."""
+        if SECURITY.has_moved and (start := last_start(self._context.data_dir)).boot and not start.has_moved:
+            self._placement.note_reached()
 
     async def await_members(self) -> None:
         """Return when the node may serve. One that knows no other node may have replaced a member whose file names no
@@ -233,6 +239,7 @@ class WorkerMoves:
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
         alerts = self._keeper.tick() if self._keeper is not None else ()
+        self._read_confirmation()
         self._suspend_log()
         self._refresh_profile()
         return (*alerts, self._placement.objection) if self._placement.objection else alerts

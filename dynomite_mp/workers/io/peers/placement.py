@@ -26,8 +26,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 MAY_BE_CLONE = (
     "this node serves no keys until a peer reaches it, because its data_dir was last used at another address; if this"
-    " machine is a clone, give it an empty data_dir. If the original is gone for good, update the peers' dyn_seeds, or"
-    " stop this node and run dynomite-mp recover --moved"
+    " machine is a clone, give it an empty data_dir. If the original is gone for good, update the peers' dyn_seeds."
+    " Without gossip, then restart the peers. With gossip, stop this node and run dynomite-mp recover --moved"
 )
 
 
@@ -82,6 +82,12 @@ class PlacementWatch:
         self._cluster = name
         self._judge()
 
+    def note_reached(self) -> None:
+        """Note that a peer has reached this node at its current address."""
+        if SECURITY.has_moved:
+            SECURITY.has_moved = False
+            self._judge()
+
     def note_datastore(self, datastore_id: str, last_database: int = 0) -> None:
         """`last_database` is the last one with keys."""
         if datastore_id:
@@ -108,9 +114,7 @@ class PlacementWatch:
     def on_link(self, link: PeerLink) -> None:
         """Disconnect other instances of a member that has just been reached. They get a verdict when they reconnect."""
         if link.index == 0 and link.is_up:
-            if SECURITY.has_moved:  # the link is up only if that peer has reached this node, or gives no verdicts
-                SECURITY.has_moved = False
-                self._judge()
+            self.note_reached()  # the link is up only if that peer has reached this node, or gives no verdicts
             for gate in [one for one in SECURITY.links if isinstance(one, PeerGate) and one.conn.fd >= 0]:
                 if _leads_to(link, gate.caller) and _verdict(link, gate.caller) is Verdict.PENDING:
                     asyncio.get_running_loop().call_soon(gate.conn.close)
