@@ -237,6 +237,9 @@ class Datastore(Protocol):
     def for_key(self, write: Write, key: bytes) -> Write:
         """The same single-key write for another key of its database. Only a datastore that copies keys needs it."""
 
+    def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
+        """Take a late overwrite and the later writes of its key, with their times. Return the writes to execute."""
+
     def emptied_by(self, write: Write) -> Collection[int]:
         """The databases whose keys a write without keys deletes or moves."""
 

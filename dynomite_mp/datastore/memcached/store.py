@@ -73,6 +73,12 @@ class MemcacheStore:
     def conflicts(self) -> ItemConflicts:
         return ItemConflicts()
 
+    def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
+        rules = self.conflicts()
+        for when, write in history[1:]:
+            rules.note(when, write, False)
+        return rules.merge(*history[0], 0, now_ms) or []
+
     def emptied_by(self, write: Write) -> Collection[int]:
         return (0,)
 

@@ -6,7 +6,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
-from dynomite_mp.datastore.redis import elements, renames
+from dynomite_mp.datastore.redis import elements, late_overwrites, renames
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -114,6 +114,9 @@ class RedisStore:
 
     def for_key(self, write: Write, key: bytes) -> Write:
         return renames.for_key(write, key)
+
+    def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
+        return late_overwrites.merge_late(self.conflicts(), history, now_ms)
 
     def emptied_by(self, write: Write) -> Collection[int]:
         return emptied_by(write)

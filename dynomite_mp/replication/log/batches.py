@@ -53,7 +53,7 @@ from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, only_deadlines
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
 from dynomite_mp.replication.log.slow_requests import SlowRequests
@@ -63,6 +63,7 @@ SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace
 MERGE_IDLE_ROUNDS: Final = 30
 MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
 UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
+UNLOGGED_BYTES_PER_KEY: Final = 256  # in addition, because filtering many small requests would be slow
 
 
 class Batches:
@@ -460,9 +461,9 @@ class Batches:
         if batch.notes:
             operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
         if batch.has_commands:
-            unlogged = batch.asked if batch.size_bytes <= UNLOGGED_BYTES_MOST else []
-            calls = self._executor.unlogged_calls if unlogged else {}
-            self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, unlogged, calls))
+            whole = Transaction(batch.started_us, seq, batch.journal, batch.asked, self._executor.unlogged_calls)
+            is_small = batch.size_bytes <= UNLOGGED_BYTES_MOST + UNLOGGED_BYTES_PER_KEY * len(batch.journal)
+            self._later.recent.append(whole if is_small else only_deadlines(self._env, whole))
         batch.entry = Entry(
             self._term, seq, self._copy.commit, operations, executed.keys,
             present,  # type: ignore[arg-type]  # it is only encoded

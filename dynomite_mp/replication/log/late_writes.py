@@ -21,6 +21,7 @@ from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DATABASE,
+    DEADLINE,
     KEYS,
     KIND,
     MODIFY,
@@ -30,7 +31,7 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
 )
 from dynomite_mp.protocol.log.messages import WRITE
-from dynomite_mp.protocol.log.records import Asked, compile_constructors
+from dynomite_mp.protocol.log.records import Asked, Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
 from dynomite_mp.replication.log.environment import Environment
@@ -43,7 +44,7 @@ log = logging.getLogger("dynomite_mp.io")
 KEPT_US: Final = 1_000_000
 NO_KEYS: Final = Keys()
 Copies = dict[bytes, list[tuple[int, Write]]]
-"""By target: each RENAME or COPY that has brought a late value there, with its time, oldest first."""
+"""For each key that gets a late value: each RENAME or COPY that has brought it there, with its time, oldest first."""
 
 
 class Transaction(NamedTuple):
@@ -58,6 +59,15 @@ class Transaction(NamedTuple):
 
 
 compile_constructors(Transaction)
+
+
+def only_deadlines(env: Environment, whole: Transaction) -> Transaction:
+    """Keep only the commands that change a deadline, so that large values do not stay in memory."""
+    kept = []
+    for asked in whole.unlogged:
+        if commands := list(filter(env.commands.sets_deadline, _commands_of(asked, whole))):
+            kept.append(Asked(asked.sender, asked.origin, Request(0, WRITE, 0, 0, commands, 0, 0)))
+    return Transaction(whole.started_us, whole.seq, whole.keys, kept, {})
 
 
 class MissedWrites:
@@ -211,13 +221,15 @@ class LaterWrites:
                     copied_us[target] = max(when, source[-1][0] + 1)
                     copies[target] = [*copies.get(whole[KEYS][0], ()), (when, whole)]
         found: list[Write] = []
-        for key, ((timestamp, overwrite), *others) in histories.items():
+        holders: Copies = {}
+        for key, history in histories.items():
+            overwrite = history[0][1]
             if (key in copied_us or key not in losing) and overwrite[DATABASE] not in flushed:
-                rules = datastore.conflicts()
-                for when, part in others:
-                    rules.note(when, part, False)
-                found += (rules.merge(timestamp, overwrite, 0, now_ms) or ()) if others else [overwrite]
-        return found, copies
+                merged = datastore.merge_late(history, now_ms) if len(history) > 1 else [overwrite]
+                found += merged
+                if merged[:1] == [overwrite]:
+                    holders[key] = copies.get(key, [])
+        return found, holders
 
     def repeated_deadlines(
         self, env: Environment, executor: Executor, origin: int, writes: Sequence[Write], later: Sequence[Transaction],
@@ -229,10 +241,12 @@ class LaterWrites:
         if not places:
             return
         # A change of the deadline that is in the log has found the key, so it is the later one.
-        changed = {write[KEYS][0] for write in writes if sets_deadline(write[COMMAND])}
+        own = {write[KEYS][0]: write[DEADLINE] for write in writes if write[KIND] == OVERWRITE and write[DEADLINE]}
+        changes = [write for write in writes if sets_deadline(write[COMMAND])]
+        changed = {write[KEYS][0] for write in changes if write[DEADLINE] != own.get(write[KEYS][0])}
         holders: dict[bytes, list[tuple[bytes, range]]] = {}
-        for key in sorted({write[KEYS][0] for write in writes} - changed):
-            for name, span in _names_of(key, copies.get(key, ()), commands):
+        for key in sorted(copies.keys() - changed):
+            for name, span in _names_of(key, copies[key], commands):
                 holders.setdefault(name, []).append((key, span))
         for at in places:
             command, asked_us = commands[at]
@@ -261,7 +275,12 @@ def _unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tu
     """Yield the commands of other origins that may have changed nothing, each with its time."""
     for one in later:
         for asked in one.unlogged:
-            if asked.origin != origin and asked.request.kind == WRITE:
-                payload = asked.request.payload
-                for command in [payload] if type(payload) is bytes else payload:
-                    yield from zip(one.calls.get(command, [command]), repeat(one.started_us))
+            if asked.origin != origin:
+                yield from zip(_commands_of(asked, one), repeat(one.started_us))
+
+
+def _commands_of(asked: Asked, transaction: Transaction) -> Iterator[bytes]:
+    if asked.request.kind == WRITE:
+        payload = asked.request.payload
+        for command in [payload] if type(payload) is bytes else payload:
+            yield from transaction.calls.get(command, [command])

@@ -249,3 +249,67 @@ def test_clients_are_served_while_the_leader_reads_its_log_for_a_returning_node(
     settle(world)
     assert len({last for _, last in progress}) > 3
     assert stored(second, "k") == b"6" and differences(world) == []
+
+
+AROUND_A_DEADLINE = {
+    "an increment expires with the SET": (["INCR k"], [], None, False),
+    "a new counter": ([], ["INCR k"], b"1", False),
+    "increments on both sides": (["INCR k"], ["INCR k", "INCR k"], b"2", False),
+    "a new counter that expires": ([], ["INCR k", "PEXPIRE k 100000"], b"1", True),
+    "a new lock that is renewed": ([], ["SET k 7 NX PX 50000", "PEXPIRE k 100000"], b"7", True),
+    "a renewal": (["INCR k", "PEXPIRE k 100000"], ["INCR k"], b"7", True),
+    "a later deadline that has passed": (["INCR k", "PEXPIRE k 100"], ["INCR k"], b"1", False),
+}
+
+
+def deliver_after_deadline(world, before, after):
+    leader, first, second = leader_first(world)
+    deliver = delay_overwrites(first)
+    assert ask(first, "SET", "k", 5, "PX", 500) == b"OK"
+    for commands in (before, after):
+        for text in commands:
+            ask(second, *text.split())
+        world.run(0.7)
+    deliver()
+    settle(world)
+    assert differences(world) == []
+    return leader
+
+
+@pytest.mark.parametrize(("before", "after", "value", "expires"), AROUND_A_DEADLINE.values(), ids=AROUND_A_DEADLINE)
+def test_the_deadline_of_a_late_set_deletes_exactly_the_writes_before_it(before, after, value, expires):
+    leader = deliver_after_deadline(started(), before, after)
+    assert (ask(leader, "GET", "k"), ask(leader, "PTTL", "k") > 0) == (value, expires)
+
+
+def test_a_list_that_was_created_after_the_deadline_stays():
+    assert ask(deliver_after_deadline(started(), [], ["RPUSH k a"]), "LPOP", "k") == b"a"
+
+
+def test_a_persist_is_repeated_together_with_an_increment():
+    world = started()
+    leader, first, second = leader_first(world)
+    deliver = delay_overwrites(first)
+    ask(first, "SET", "k", 5, "PX", 100000)
+    ask(second, "INCR", "k")
+    ask(second, "PERSIST", "k")
+    deliver()
+    settle(world)
+    assert (stored(leader, "k"), ask(leader, "PTTL", "k")) == (b"6", -1)
+
+
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_an_expiry_is_repeated_if_it_ran_with_a_large_write(is_transaction):
+    world = started()
+    leader, _, second, deliver = overtake(world, None, [])
+    calls, keys = [(b"PEXPIRE", b"k", b"100000"), (b"APPEND", b"large", b"x" * 100_000)], [b"k", b"large"]
+    if is_transaction:
+        wrapped = transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in calls])
+        second.ask(wrapped, keys, True, AT_MAJORITY, Asker(id))
+    else:
+        for words in calls:
+            send(second, words, "DC_ONE", lambda *_: None)
+    assert world.run(1, lambda: stored(leader, "large"))
+    deliver()
+    settle(world)
+    assert ask(leader, "PTTL", "k") > 0
