@@ -2,7 +2,7 @@
 
     a write whose key has its home there       the reply waits until this datacenter has merged the write, so the
     a write at DC_EACH_SAFE_QUORUM             client can read it here; the first datacenter orders these
-    any request while this shard has no data   its only replica is away, or it is still being filled
+    any request while this shard has no data   its only replica is away, or it has yet to be filled
 
 Invariants:
 - after writes have failed over, this node sends the shard's leader no request until it has merged them;
@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from dynomite_mp.datastore.interface import ReadParts
-from dynomite_mp.protocol.log.entries import unpack
+from dynomite_mp.protocol.log.entries import START, unpack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -27,6 +27,7 @@ from dynomite_mp.protocol.log.messages import (
     UNCONFIRMED,
     WRITE,
     RemoteStatus,
+    known,
 )
 from dynomite_mp.replication.datacenters.homes import STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
@@ -189,6 +190,21 @@ class Forwarding:
     @property
     def can_fail_over(self) -> bool:
         return any(one.leader for one, _ in self._remote)
+
+    @property
+    def expects_keys_elsewhere(self) -> bool:
+        """Whether another datacenter that is running may have all keys of the shard."""
+        lacking = {datacenter_of(one.shard.members[0]) for one, _ in self._remote if not self._may_serve(one.shard)}
+        return not lacking.issuperset(self._env.remote)
+
+    def _may_serve(self, shard: Shard) -> bool:
+        """A silent replica may have the keys, unless its node is known not to run."""
+        peers = self._env.peers
+        heard = {one: status for one in shard.members if (status := peers.status_of(one, shard.name))}
+        if any(known(RemoteStatus, one.remote).is_filling for one in heard.values() if one.remote):
+            return False
+        has_silent = not all(one in heard or peers.all[one].has_ended for one in shard.members)
+        return has_silent or any(one.position > START for one in heard.values())
 
     def keys_of(self, pending: Pending) -> list[bytes]:
         """Of a client's request; a request of the node itself has none."""

@@ -8,6 +8,8 @@ Invariants:
 - this node reads directly only from replicas that have every write that it has been answered;
 - a request that may have hung or crashed one leader's datastore is not sent to another leader;
 - a write is sent again only to a leader that knows whether its datastore has executed it;
+- an isolated leader without a position gets no request while another datacenter may have the keys. It would ignore
+  those keys, and its writes would keep a full sync from replacing its own;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
   write ahead of such a read.
 """
@@ -22,6 +24,7 @@ from dynomite_mp.protocol.log.messages import (
     BLIND,
     READ,
     WRITE,
+    Contents,
     Held,
     RemoteStatus,
     Replies,
@@ -269,11 +272,19 @@ class Coordinator:
 
     # ---- the leader
 
+    def _awaits_keys(self, member: str, status: Status) -> bool:
+        """Whether it leads, and another datacenter must serve in its place."""
+        if status.remote:
+            return not known(RemoteStatus, status.remote).serves
+        if status.contents != Contents.LOST or status.role is not Role.ISOLATED_LEADER:
+            return False
+        if member == self._unmerged_at or (member == self._stream.leader and self._stream.sent):
+            return False  # no other datacenter has the writes that this node has sent it
+        return self._is_remote or (self.forwarding is not None and self.forwarding.expects_keys_elsewhere)
+
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream
-        filling = [
-            one for one, status in statuses.items() if status.remote and not known(RemoteStatus, status.remote).serves
-        ]
+        filling = [one for one, status in statuses.items() if self._awaits_keys(one, status)]
         taking = {member: status for member, status in statuses.items() if status.role and member not in filling}
         self._is_filling = bool(filling)
         leader = max(taking, key=lambda one: (max(taking[one].term, 0), one == stream.leader), default="")

@@ -247,3 +247,37 @@ def test_a_flush_while_the_old_writes_are_read_deletes_no_key_elsewhere(monkeypa
     monkeypatch.setattr(OldWrites, "_collect_log", flushing)
     heal()
     assert settle(world).items() >= expected(changed=b"new").items()
+
+
+def crashed():
+    """Return a world, and the stopped machines of a datacenter whose datastores have no persistence."""
+    world = MovingWorld(1, 1, remote=[(3, 1)], delay_ms=10)
+    world.start()
+    settle(world)
+    assert ask(world.members[-1], "INCRBY", "count", "10") == 10
+    settle(world)
+    return world, stop(world, "dc2")
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["connected", "connected late"])
+def test_requests_fail_over_from_an_empty_replica_that_returns_first(is_cut_off):
+    world, (first, *others) = crashed()
+    start([first], empty([first]), with_files=False)
+    if is_cut_off:
+        heal = apart(world, [first])
+        assert "nothing was executed" in ask(first, "INCR", "count").text
+        heal()
+    replies = [ask(first, *words.split()) for words in ("INCR count", "SET added v", "GET count")]
+    start(others, empty(others), with_files=False)
+    assert settle(world) == {b"count": b"11", b"added": b"v"}
+    assert replies == [11, b"OK", b"11"]
+
+
+def test_an_empty_replica_serves_if_no_other_datacenter_runs_and_then_keeps_its_clients():
+    world, (first, *_) = crashed()
+    away = stop(world, "dc1")
+    start([first], empty([first]), with_files=False)
+    assert ask(first, "INCR", "added") == 1
+    start(away)
+    world.run(3)
+    assert ask(first, "INCR", "added") == 2
