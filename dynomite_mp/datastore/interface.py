@@ -237,6 +237,10 @@ class Datastore(Protocol):
     def for_key(self, write: Write, key: bytes) -> Write:
         """The same single-key write for another key of its database. Only a datastore that copies keys needs it."""
 
+    def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
+        """Turn a client's command that changes a deadline into a write for `merge_late`, which checks its conditions
+        again. Return None if the command is malformed or changes nothing."""
+
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         """Take a late overwrite and the later writes of its key, with their times. Return the writes to execute."""
 

@@ -73,6 +73,9 @@ class MemcacheStore:
     def conflicts(self) -> ItemConflicts:
         return ItemConflicts()
 
+    def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
+        return None
+
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         rules = self.conflicts()
         for when, write in history[1:]:

@@ -3,7 +3,9 @@
 Invariant: a deadline deletes all writes that ran before it, and no later one, whenever the SET arrives.
 """
 
-from collections.abc import Sequence
+import math
+import re
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -11,6 +13,7 @@ from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KIND, MODIFY, OVERWRITE, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -18,6 +21,31 @@ STRING_WRITES: Final = frozenset(
     {b"set", b"append", b"setrange", b"setbit", b"bitfield"}
     | {name for name, meaning in MEANINGS.items() if meaning.family == "counter"}
 )
+ATTEMPT: Final = -1
+"""The kind of a change of the deadline that may have had no effect. It is in no log."""
+UNITS: Final = {b"expire": b"ex", b"pexpire": b"px", b"expireat": b"exat", b"pexpireat": b"pxat"}
+CONDITIONS: Final = (set[bytes](), {b"nx"}, {b"xx"}, {b"gt"}, {b"lt"}, {b"xx", b"gt"}, {b"xx", b"lt"})
+INTEGER: Final = re.compile(rb"0|-?[1-9]\d{0,18}")
+
+
+def attempt_of(command: bytes, now_ms: int) -> Write | None:
+    """See Datastore.attempt_of."""
+    database, plain = unaddressed(command)
+    if len(words := words_in(plain)) < 2:
+        return None
+    name, key = words[0].lower(), words[1]
+    options = [*([] if name == b"getex" else [UNITS.get(name, name)]), *map(bytes.lower, words[2:])]
+    if options == [b"persist"]:
+        return ATTEMPT, database, (named(database, key),), request(b"PERSIST", key), b"", 0
+    if len(options) < 2 or options[0] not in UNITS.values() or not INTEGER.fullmatch(options[1]):
+        return None
+    unit, amount, conditions = options[0], int(options[1]), options[2:]
+    deadline = amount * (1 if unit.startswith(b"p") else 1000) + (0 if unit.endswith(b"at") else now_ms)
+    is_valid = amount > 0 and not conditions if name == b"getex" else set(conditions) in CONDITIONS
+    if not is_valid or abs(deadline) >= 1 << 63:
+        return None
+    deadline = max(deadline, 1)
+    return ATTEMPT, database, (named(database, key),), request(b"PEXPIREAT", key, deadline, *conditions), b"", deadline
 
 
 def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
@@ -25,9 +53,9 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
     (timestamp, overwrite), *later = history
     if any(write[KIND] == OVERWRITE and when > timestamp for when, write in later):
         return []
-    later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD)), key=itemgetter(0))
+    later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)), key=itemgetter(0))
     _, database, keys, _, _, deadline = overwrite
-    key = split_name(keys[0])[1]
+    key, later = split_name(keys[0])[1], list(_resolved(deadline, later))
     if (start := _last_creation(deadline, later)) is not None:
         first = later[start][1]
         if _name(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
@@ -43,6 +71,22 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
         # If the deadline has passed when these run, the repeated writes create a key without one.
         merged.append((REPLAY, database, keys, request(b"PEXPIREAT", key, deadline), b"", deadline))
     return merged
+
+
+def _resolved(deadline: int, later: Sequence[tuple[int, Write]]) -> Iterator[tuple[int, Write]]:
+    """Replace each attempt by the effect that it has after the overwrite."""
+    for when, write in later:
+        has_expired = 0 < deadline <= when // 1000
+        if write[KIND] != ATTEMPT:
+            deadline = max(write[DEADLINE], 0) if has_expired or _changes_deadline(write) else deadline
+            yield when, write
+            continue
+        _, database, keys, command, _, wanted = write
+        words, current = words_in(command), deadline or math.inf
+        holds = {b"nx": not deadline, b"xx": deadline > 0, b"gt": wanted > current, b"lt": wanted < current}
+        if not has_expired and wanted != deadline and all(holds[one] for one in words[3:]):
+            deadline = wanted
+            yield when, (MODIFY, database, keys, request(*words[:3]), b"", deadline)
 
 
 def _last_creation(deadline: int, later: Sequence[tuple[int, Write]]) -> int | None:

@@ -17,8 +17,6 @@ def for_key(write: Write, key: bytes) -> Write:
     if not command:
         return kind, database, (key,), command, expected, deadline
     name, first, *rest = words_in(command)
-    if first == keys[0]:  # a client's request has the database's prefix on its key
-        return kind, database, (key,), request(name, key, *rest), expected, deadline
     if first != split_name(keys[0])[1]:
         return RELOAD, database, (key,), b"", b"", 0
     return kind, database, (key,), request(name, split_name(key)[1], *rest), expected, deadline

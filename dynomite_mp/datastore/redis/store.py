@@ -115,6 +115,9 @@ class RedisStore:
     def for_key(self, write: Write, key: bytes) -> Write:
         return renames.for_key(write, key)
 
+    def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
+        return late_overwrites.attempt_of(command, now_ms)
+
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         return late_overwrites.merge_late(self.conflicts(), history, now_ms)
 

@@ -80,7 +80,7 @@ class Batches:
         self._stored = StoredReplies(copy)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)
-        self._later = LaterWrites(copy, self._began_us)
+        self._later = LaterWrites(copy, self._began_us, env.commands.sets_deadline)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key was renamed or copied later
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
@@ -308,7 +308,7 @@ class Batches:
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if later:
-            writes, copies = self._later.on_top(writes, acknowledged, later, losing, has_targets)
+            writes = self._later.on_top(writes, acknowledged, later, losing, has_targets)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         if losing or later:
@@ -316,11 +316,6 @@ class Batches:
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
-        if later:
-            repeated = self._later.repeated_deadlines(self._env, self._executor, origin, writes, later, copies)
-            for again, asked_us in repeated:
-                if batch.admits(again):
-                    batch.add(again, origin, request.number, asked_us, BLIND_REPLY, AT_ONE)
         return True
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:

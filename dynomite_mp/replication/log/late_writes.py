@@ -9,22 +9,17 @@ that the overwrite's coordinator had seen does not; see Acknowledgement.
 """
 
 import logging
-from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, repeat
-from operator import itemgetter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Executor
-from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DATABASE,
     DEADLINE,
     KEYS,
     KIND,
-    MODIFY,
     OVERWRITE,
     Operation,
     Write,
@@ -43,8 +38,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 KEPT_US: Final = 1_000_000
 NO_KEYS: Final = Keys()
-Copies = dict[bytes, list[tuple[int, Write]]]
-"""For each key that gets a late value: each RENAME or COPY that has brought it there, with its time, oldest first."""
 
 
 class Transaction(NamedTuple):
@@ -66,7 +59,7 @@ def only_deadlines(env: Environment, whole: Transaction) -> Transaction:
     kept = []
     for asked in whole.unlogged:
         if commands := list(filter(env.commands.sets_deadline, _commands_of(asked, whole))):
-            kept.append(Asked(asked.sender, asked.origin, Request(0, WRITE, 0, 0, commands, 0, 0)))
+            kept.append(Asked(asked.sender, asked.origin, Request(asked.request.number, WRITE, 0, 0, commands, 0, 0)))
     return Transaction(whole.started_us, whole.seq, whole.keys, kept, {})
 
 
@@ -130,8 +123,9 @@ class MissedWrites:
 class LaterWrites:
     """The leader's recent transactions, by time."""
 
-    def __init__(self, copy: LocalCopy, now_us: int) -> None:
+    def __init__(self, copy: LocalCopy, now_us: int, sets_deadline: Callable[[bytes], bool]) -> None:
         self._copy = copy
+        self._sets_deadline = sets_deadline
         self.recent: deque[Transaction] = deque()
         self._recent_us, self._recent_after = now_us, copy.log.last  # `recent` has all from that time and entry on
 
@@ -187,7 +181,7 @@ class LaterWrites:
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
         has_targets: bool,
-    ) -> tuple[list[Write], Copies]:  # fmt: skip
+    ) -> list[Write]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, if its database was flushed later, or if its key is among `losing`.
 
@@ -196,11 +190,10 @@ class LaterWrites:
         datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
         histories = {write[KEYS][0]: [(acknowledged.earliest_us, write)] for write in writes}
         if not has_targets and losing.issuperset(histories):
-            return [], {}
-        copies: Copies = {}
+            return []
         copied_us: dict[bytes, int] = {}  # by target
         flushed: set[int] = set()
-        for origin, _, when, reply, effects, _ in self._operations(later):
+        for origin, when, reply, effects in self._with_attempts(later):
             is_blind, is_own = reply == BLIND_REPLY, origin == acknowledged.origin
             is_later = not is_own and acknowledged.precedes(when, is_blind)
             for whole in effects:
@@ -219,64 +212,39 @@ class LaterWrites:
                     target = whole[KEYS][1]
                     histories[target] = [(at, datastore.for_key(one, target)) for at, one in source]
                     copied_us[target] = max(when, source[-1][0] + 1)
-                    copies[target] = [*copies.get(whole[KEYS][0], ()), (when, whole)]
         found: list[Write] = []
-        holders: Copies = {}
         for key, history in histories.items():
             overwrite = history[0][1]
             if (key in copied_us or key not in losing) and overwrite[DATABASE] not in flushed:
-                merged = datastore.merge_late(history, now_ms) if len(history) > 1 else [overwrite]
-                found += merged
-                if merged[:1] == [overwrite]:
-                    holders[key] = copies.get(key, [])
-        return found, holders
+                found += datastore.merge_late(history, now_ms) if len(history) > 1 else [overwrite]
+        return found
 
-    def repeated_deadlines(
-        self, env: Environment, executor: Executor, origin: int, writes: Sequence[Write], later: Sequence[Transaction],
-        copies: Copies,
-    ) -> Iterator[tuple[Work, int]]:  # fmt: skip
-        """Yield each EXPIRE or PERSIST that has overtaken one of these overwrites without effect, with its time."""
-        sets_deadline, commands = env.commands.sets_deadline, list(_unlogged_commands(later, origin))
-        places = [at for at, one in enumerate(commands) if sets_deadline(one[0])]
-        if not places:
-            return
-        # A change of the deadline that is in the log has found the key, so it is the later one.
-        own = {write[KEYS][0]: write[DEADLINE] for write in writes if write[KIND] == OVERWRITE and write[DEADLINE]}
-        changes = [write for write in writes if sets_deadline(write[COMMAND])]
-        changed = {write[KEYS][0] for write in changes if write[DEADLINE] != own.get(write[KEYS][0])}
-        holders: dict[bytes, list[tuple[bytes, range]]] = {}
-        for key in sorted(copies.keys() - changed):
-            for name, span in _names_of(key, copies[key], commands):
-                holders.setdefault(name, []).append((key, span))
-        for at in places:
-            command, asked_us = commands[at]
-            names = executor.prepare(command, 2, asked_us // 1000).keys
-            for key, span in holders.get(names[0], ()) if names else ():
-                if at in span:
-                    again = self._copy.datastore.for_key((MODIFY, 0, (names[0],), command, b"", 0), key)
-                    yield executor.prepare(again[COMMAND] or command, 2, asked_us // 1000), asked_us
+    def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:
+        """Yield each operation's origin, time, reply and writes. Those include its attempts to change a deadline."""
+        for one in later:
+            requests = {(asked.origin, asked.request.number): asked for asked in one.unlogged}
+            for origin, number, when, reply, writes, _ in self._operations([one]):
+                commands = list(_commands_of(requests[origin, number], one)) if (origin, number) in requests else []
+                yield origin, when, reply, self._interleaved(writes, commands, when // 1000)
 
-
-def _names_of(
-    key: bytes, copies: Sequence[tuple[int, Write]], commands: Sequence[tuple[bytes, int]]
-) -> Iterator[tuple[bytes, range]]:
-    """Yield each name that the key's value has had, with the places of the commands that certainly ran meanwhile."""
-    start = 0
-    for when, write in copies:
-        first, end = bisect_left(commands, when, key=itemgetter(1)), bisect_right(commands, when, key=itemgetter(1))
-        if same := [at for at in range(first, end) if commands[at][0] == write[COMMAND]]:
-            first, end = same[0], same[-1]
-        yield write[KEYS][0], range(start, first)
-        start = end
-    yield key, range(start, len(commands))
-
-
-def _unlogged_commands(later: Sequence[Transaction], origin: int) -> Iterator[tuple[bytes, int]]:
-    """Yield the commands of other origins that may have changed nothing, each with its time."""
-    for one in later:
-        for asked in one.unlogged:
-            if asked.origin != origin:
-                yield from zip(_commands_of(asked, one), repeat(one.started_us))
+    def _interleaved(self, writes: Sequence[Write], commands: list[bytes], now_ms: int) -> Sequence[Write]:
+        """An attempt may precede all writes of its request, because a change that had an effect overrides it. It must
+        not pass a RENAME or COPY. If its place among those is unknown, only a PERSIST counts: it deletes nothing."""
+        datastore = self._copy.datastore
+        attempts = [datastore.attempt_of(one, now_ms) if self._sets_deadline(one) else None for one in commands]
+        if not any(attempts):
+            return writes
+        copies = [at for at, write in enumerate(writes) if datastore.copies_key(write)]
+        writes = list(writes)
+        copying = {writes[at][COMMAND] for at in copies}
+        places = [at for at, command in enumerate(commands) if command in copying]
+        if len(places) == len(copies):
+            groups = [attempts[start:end] for start, end in pairwise([0, *places, len(commands)])]
+        else:
+            groups = [[one for one in attempts if one and not one[DEADLINE]]] * (len(copies) + 1)
+        bounds = pairwise([0, *(at + 1 for at in copies), len(writes)])
+        parts = [(*group, *writes[start:end]) for group, (start, end) in zip(groups, bounds, strict=True)]
+        return [write for part in parts for write in part if write]
 
 
 def _commands_of(asked: Asked, transaction: Transaction) -> Iterator[bytes]:

@@ -1,11 +1,15 @@
 """A SET that is answered from an outbox, and that writes at other nodes overtake on its way to the leader."""
 
+import functools
+import random
 from types import SimpleNamespace
 
 import pytest
 
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
+from dynomite_mp.datastore.redis.late_overwrites import attempt_of, merge_late
 from dynomite_mp.datastore.redis.watches import FLUSH
-from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, Entry
+from dynomite_mp.protocol.log.entries import DEADLINE, MODIFY, OVERWRITE, Entry
 from dynomite_mp.protocol.log.messages import AT_MAJORITY
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.redis import transactions
@@ -204,7 +208,7 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
     copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
     later = [Transaction(20, 1, NO_KEYS, (), {})]
-    writes, _ = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False)
+    writes = LaterWrites(copy, 0, bool).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False)
     assert writes == [sets[number] for number in kept]
 
 
@@ -313,3 +317,59 @@ def test_an_expiry_is_repeated_if_it_ran_with_a_large_write(is_transaction):
     deliver()
     settle(world)
     assert ask(leader, "PTTL", "k") > 0
+
+
+@pytest.mark.parametrize(
+    ("own", "command", "deadline"),
+    [
+        (0, "EXPIRE k 9 NX", 10_000), (5000, "EXPIRE k 9 NX", 5000), (0, "EXPIRE k 9 xx", 0), (0, "EXPIRE k 9 GT", 0),
+        (5000, "PEXPIREAT k 7000 XX GT", 7000), (0, "EXPIREAT k 9 LT", 9000), (5000, "GETEX k PERSIST", 0),
+        (0, "GETEX k exat 9", 9000), (500, "PERSIST k", 500), (0, "GETEX k EX 0", 0), (0, "EXPIRE k 9 NX LT", 0),
+        (0, "EXPIRE k soon", 0), (5000, "GETEX k", 5000), (0, "EXPIRE k 9223372036854775807", 0),
+    ],
+)  # fmt: skip
+def test_a_change_of_the_deadline_is_checked_against_the_late_set(own, command, deadline):
+    history = [(1, (OVERWRITE, 0, (b"k",), request(b"SET", b"k", 5, *([b"PXAT", own] if own else [])), b"", own))]
+    if attempt := attempt_of(request(*command.encode().split()), 1000):
+        history.append((1_000_000, attempt))
+    assert merge_late(KeyConflicts(), history, 1000)[-1][DEADLINE] == deadline
+
+
+RANDOM_COMMANDS = [
+    *["INCR K"] * 3, "APPEND K 1", "PEXPIRE K 150", "PEXPIRE K 250", "PEXPIRE K 90000", "PEXPIRE K 0", "PERSIST K",
+    "GETEX K PX 50000", "DEL K", *["wait"] * 4,
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("remote", [(), [(1, 1)]], ids=["one datacenter", "two"])
+def test_a_late_set_has_the_result_of_a_timely_one(seed, remote):
+    """Each random history runs on two keys. A renewal that succeeds only on the late one keeps it, so that history is
+    not compared."""
+    rng, world = random.Random(seed), started(remote=remote)
+    world.latency_us = lambda: 50
+    settle_all(world)
+    world.run = functools.partial(world.run, every_us=-1)  # so that no time passes after a reply
+    leader, first, second = leader_first(world)[:3]
+    for number in range(10):
+        timely, late = keys = f"timely{number}", f"late{number}"
+        old, expiry = (rng.choice(options) for options in ((None, (), ("PX", 70000)), ((), ("PX", 150), ("PX", 30000))))
+        for key in keys if old is not None else ():
+            ask(second, "SET", key, 100, *old, level="DC_QUORUM")
+        ask(second, "SET", timely, 5, *expiry, level="DC_QUORUM")
+        deliver = delay_overwrites(first)
+        ask(first, "SET", late, 5, *expiry)
+        history, is_renewed = rng.choices(RANDOM_COMMANDS, k=rng.randrange(1, 8)), False
+        for text in history:
+            if text == "wait":
+                world.run(0.1)
+            else:
+                is_gone = stored(leader, timely) is None
+                replies = [ask(second, *text.replace("K", key).split()) for key in keys]
+                is_renewed |= is_gone and text[0] in "PG" and bool(replies[1])
+        deliver()
+        world.run(0.5)
+        results = [(ask(leader, "GET", key), (ask(leader, "PTTL", key) + 9000) // 10000) for key in keys]
+        assert is_renewed or results[0] == results[1], (old, expiry, history)
+    settle_all(world)
+    assert (remote_differences if remote else differences)(world) == []
