@@ -224,6 +224,10 @@ class Datastore(Protocol):
         """The same for a move, a sync or a reload, in the cheapest form. They are only applied, never merged. One
         write may have many keys, and a large value may be many writes."""
 
+    def with_stored_deadlines(self, writes: Sequence[Write], now_ms: int) -> Job[list[Write]]:
+        """The same applied writes, for a node whose clock shows `now_ms`. If the datastore `counts_by_node_clock`,
+        each deadline is computed again from the time that its key has left."""
+
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""
 

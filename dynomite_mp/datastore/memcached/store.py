@@ -13,6 +13,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
+from dynomite_mp.datastore.memcached.deadlines import deadline_in, replace_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
@@ -232,6 +233,16 @@ class MemcacheStore:
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
         return self.values(keys, is_portable, now_ms)
+
+    def with_stored_deadlines(self, writes: Sequence[Write], now_ms: int) -> Job[list[Write]]:
+        keys = list(dict.fromkeys(key for write in writes for key in write[KEYS]))
+        replies = yield from self._transactions.read([line_of(b"mg", key, b"t u") for key in keys])
+        yield from self.verify()
+        deadlines = {key: deadline_in(reply, now_ms // 1000) for key, reply in zip(keys, replies, strict=True)}
+        return [
+            (kind, database, own, replace_deadline(command, deadlines[own[0]]) if own and command else command, more, 0)
+            for kind, database, own, command, more, _ in writes
+        ]
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         return [(CREATE, 0, write[KEYS], command, b"", 0) for write in writes if (command := addition(write[COMMAND]))]

@@ -356,6 +356,10 @@ class RedisStore:
             return [_failing(UNREADABLE % failure.args[0][1:-2])]
         return [request(b"UNLINK", key), *commands, *([request(b"PEXPIREAT", key, deadline)] if deadline else ())]
 
+    def with_stored_deadlines(self, writes: Sequence[Write], now_ms: int) -> Job[list[Write]]:
+        yield from ()
+        return list(writes)
+
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         found: list[Write] = []
         for _, database, keys, command, _, deadline in writes:

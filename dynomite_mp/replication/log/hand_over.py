@@ -11,6 +11,8 @@ interrupted can start again, with any leader, and merges each entry once.
 That origin proves nothing in a copy of the files. The original may have used later numbers, and the leader may have
 forgotten the origin. So a copy takes a new origin, and sends its old entries only if the leader's log can show which
 of them are merged. If only the leader's table of changed keys reaches back, it sends whole values. Else it drops them.
+
+The leader reads every deadline by its own clock. So the time that a memcached item has left counts from that clock.
 """
 
 import logging
@@ -88,6 +90,7 @@ class HandOver:
             log.warning(DROPS_COPIED, shard.name, self._unsure_through - after)
             after = self._unsure_through
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
+        self._unsent: list[Entry] | None = None  # a page whose job was interrupted
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
         self._wanted: dict[bytes, None] = {}
@@ -160,10 +163,36 @@ class HandOver:
             return None  # its pages would count as older than a SWAPDB that it has applied
         return self._send_values() if self._has_values else None
 
+    @property
+    def _ahead_ms(self) -> int:
+        """By how much this node's clock is ahead of the leader's, if the datastore's deadlines depend on that."""
+        is_relative = self._copy.datastore.counts_by_node_clock
+        return self._env.clock_skews_us().get(self._leader, 0) // 1000 if is_relative else 0
+
+    @property
+    def _doubts_deadlines(self) -> bool:
+        """Whether the log's deadlines may be from a wrong clock, while the datastore knows the time that is left."""
+        copy = self._copy
+        may_differ = bool(self._ahead_ms or self._env.clock_jumps or copy.expired_ms)
+        return may_differ and copy.datastore.counts_by_node_clock and copy.has_position
+
+    def _with_stored_deadlines(self, page: list[Entry]) -> Job[list[Entry]]:
+        whole = [[_whole(one) for one in entry.operations if one[WRITES]] for entry in page]
+        logged = [write for operations in whole for one in operations for write in one[WRITES]]
+        now_ms = self._env.wall_ms() - self._ahead_ms
+        writes = iter((yield from self._copy.datastore.with_stored_deadlines(logged, now_ms)))
+        return [
+            entry._replace(operations=[(*one[:4], list(islice(writes, len(one[WRITES]))), one[SOURCE]) for one in own])
+            for entry, own in zip(page, whole, strict=True)
+        ]
+
     def _send_entries(self) -> Job[None]:
         assert self._pages is not None
         fresh = []
-        page = next(self._pages, None)
+        page = self._unsent = self._unsent or next(self._pages, None)
+        if page and self._doubts_deadlines:
+            page = yield from self._with_stored_deadlines(page)
+        self._unsent = None
         if (page[0].seq if page else self._copy.log.last + 1) > self._read + 1 and not self._has_gap:
             self._note_gap()
         self._read = page[-1].seq if page else self._read
@@ -201,7 +230,7 @@ class HandOver:
         listed = self._refused if is_portable else self._listed
         keys = list(islice(reversed(self._wanted) if is_wanted else listed, self._page_keys))
         keys = keys[: (yield from fitting(datastore, keys))]
-        writes = yield from datastore.values(keys, is_portable, self._env.wall_ms())
+        writes = yield from datastore.values(keys, is_portable, self._env.wall_ms() - self._ahead_ms)
         yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)

@@ -13,7 +13,7 @@ from dynomite_mp.protocol.log.moves import Report, Unmerged, UnmergedEntry
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import Layout
 from dynomite_mp.replication.moves.intake import NAME
-from dynomite_mp.replication.moves.merging import Sender
+from dynomite_mp.replication.moves.merging import Sender, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
@@ -56,7 +56,7 @@ class LastCopies:
             self._cursor = after or None
         if keys := self._listed[: self._page_keys]:
             keys = keys[: (yield from fitting(store, keys))]
-            writes = yield from store.values(keys, False, self._host.wall_us() // 1000)
+            writes = yield from store.values(keys, False, reading_time_ms(self._host, store))
             yield from store.verify()
             self._page_keys = next_page_keys(len(keys), writes, PAGE_KEYS, PAGE_BYTES)
             origin, self._pages = self._origin, self._pages + 1

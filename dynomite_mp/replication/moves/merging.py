@@ -8,8 +8,10 @@ The sender repeats a page until it is answered. The leader merges each request o
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from statistics import median_high
 from typing import Final
 
+from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import WRITES, unpack
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
@@ -30,6 +32,15 @@ def leaders_of(shard: Shard, layout: Layout, reports: Mapping[str, Report | None
     """Return the replicas that last reported to lead that shard. One of them may have died since."""
     own = {layout.nodes[one]: reports.get(one) for one in map(layout.ids.__getitem__, shard.members)}
     return {node: report for node, report in own.items() if report is not None and shard.name in report.led}
+
+
+def reading_time_ms(host: MoveHost, store: Datastore) -> int:
+    """Return the time from which the values of a page count their deadlines.
+
+    memcached reports only the time that is left, and the leader reads a deadline by the clock of most nodes.
+    """
+    skews_us = host.log.clock_skews_us() if host.log is not None and store.counts_by_node_clock else {}
+    return (host.wall_us() - median_high([0, *skews_us.values()])) // 1000
 
 
 def serving_leader(replica: Replica) -> Leader | None:

@@ -41,7 +41,7 @@ from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
-from dynomite_mp.replication.moves.merging import Sender, leaders_of
+from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import EVERYTHING
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
@@ -110,7 +110,8 @@ class OldWrites:
             yield from self._collect_log(name)
         origin, keys = _origin_of(self._host.nonce()), list(self._whole)
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
-            writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, self._host.wall_us() // 1000)
+            now_ms = reading_time_ms(self._host, self._store)
+            writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, now_ms)
             yield from self._store.verify()
             writes = writes if has_position else existing(self._store, writes)  # the keys may be lost, and not deleted
             operations = [(origin, at + 1, self._whole[one[KEYS][0]] + 1, None, [one], AT_QUORUM) for one in writes]

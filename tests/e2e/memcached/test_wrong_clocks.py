@@ -1,0 +1,83 @@
+"""Items keep the time that they have left when a node with a wrong clock sends them to a leader."""
+
+import shutil
+from unittest.mock import Mock
+
+import pytest
+
+from dynomite_mp.datastore.interface import StoreOptions
+from dynomite_mp.datastore.memcached.store import MemcacheStore
+from dynomite_mp.protocol.log.entries import COMMAND, WRITES
+from dynomite_mp.replication.moves.last_copies import LastCopies
+from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
+from tests.kit.load.memcache_client import BareMemcached, Text
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.memcached_commands import store_of
+from tests.kit.wall_clock import give_own_clock, set_clock
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+OLD_KEYS = (b"evicted", b"appended", b"touched")
+ISOLATED_WRITES = (
+    b"incr evicted 11", b"append appended 0 0 1\r\n2", b"set touched 0 0 2\r\n12", b"touch touched 1000",
+    b"add lock 0 1000 2\r\n12", b"set T99999999 99999999 1000 2 \r\n12", b"ms meta 2 T1000\r\n12",
+)  # fmt: skip
+
+
+def at_store(node, text):
+    with store_of(node) as store:
+        return store.call(text)
+
+
+def set_links(node, cluster, state):
+    for other in cluster.nodes:
+        if other is not node:
+            rest(node, f"/peer/{state}/{other.host}")
+            rest(other, f"/peer/{state}/{node.host}")
+
+
+@pytest.mark.parametrize(("during_s", "after_s"), [(-3600, -3600), (3600, 0)])
+def test_a_merge_after_a_partition_keeps_the_time_that_is_left(during_s, after_s):
+    conf = {"data_store": "memcache", "peer_silence_ms": 2000, "timeout": 30_000}
+    with running_cluster(LAYOUTS["1x3"], prepare=lambda nodes: give_own_clock(nodes[2]), **conf) as cluster:
+        *others, isolated = cluster.nodes
+        cluster.wait_leading()
+        with Text(isolated.host) as client:
+            client.sock.settimeout(60)
+            for key in OLD_KEYS:
+                assert client.call(b"add %b 0 1000 1\r\n1" % key) == b"STORED\r\n"
+            wait_for(lambda: all(at_store(node, b"mg touched") == b"HD\r\n" for node in cluster.nodes), 30)
+            set_links(isolated, cluster, "down")
+            set_clock(isolated, during_s)
+            wait_for(lambda: client.call(b"incr other 1") and "isolated" in roles(isolated)[0], 30)
+            wait_for(lambda: ["leader"] in map(roles, others), 30)
+            for node in others:
+                at_store(node, b"delete evicted")
+            for text in ISOLATED_WRITES:
+                assert client.call(text) in (b"12\r\n", b"STORED\r\n", b"TOUCHED\r\n", b"HD\r\n")
+            assert client.call(b"add meta 0 0 1\r\n1") == b"NOT_STORED\r\n"  # the sets have left the outbox
+        set_clock(isolated, after_s)
+        set_links(isolated, cluster, "up")
+        for key in (text.split()[1] for text in ISOLATED_WRITES):
+            wait_for(lambda key=key: at_store(others[0], b"mg %b v" % key) == b"VA 2\r\n12\r\n", 30, key.decode())
+            assert 500 < int(at_store(others[0], b"mg %b t" % key)[4:]) < 1100, key
+        assert at_store(others[0], b"mg T99999999 f") == b"HD f99999999\r\n"
+
+
+def test_a_former_owner_counts_deadlines_from_the_clock_of_most_nodes():
+    right_s, ahead_us = 1_800_000_000, 3600 * 10**6
+    host, sender = Mock(nonce=lambda: 1, wall_us=lambda: right_s * 10**6 + ahead_us), Mock()
+    host.log.clock_skews_us.return_value = {"a": ahead_us, "b": ahead_us}
+    host.datastore.return_value = MemcacheStore("shard", lambda _: True, StoreOptions())
+    with BareMemcached() as server, server.connect() as client:
+        client.set(b"key", b"1", seconds=1000)
+        copies = LastCopies(host, Mock(), (), sender)
+        copies._listed = [b"key"]
+        job, replies = copies.read_page(), None
+        try:
+            while True:
+                exchange = job.send(replies)
+                client.sock.sendall(exchange.payload)
+                replies = [client.reply() for _ in range(exchange.replies)]
+        except StopIteration:
+            [(_, _, [operation], _)] = sender.take.call_args.args[0].entries
+    assert 500 < int(operation[WRITES][0][COMMAND].partition(b" T")[2].split()[0]) - right_s < 1100
