@@ -8,6 +8,10 @@ deadlines differ from the leader's, it reloads the hash.
 Invariant: the checks cover all that the entry derives from such a field, also in the target of a RENAME or COPY.
 
 The leader reads the deadlines right after the transaction, and only while its datastore has such fields.
+
+A transaction or script counts a relative expiry from the datastore's clock, and its logged effect from the node's. So
+the checks first correct the deadlines that the entry has set. They add no deadline to a field without one. Like
+PFCOUNT, a correction has the kind EXPECT, so that it aborts no WATCH and conflicts with no write.
 """
 
 import re
@@ -15,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
@@ -23,8 +27,8 @@ from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, Write
-from dynomite_mp.protocol.redis.replies import is_error
-from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.replies import elements_of, is_error
+from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 CONCERNED: Final = re.compile(
@@ -76,8 +80,12 @@ class FieldDeadlines:
         hashes = _written_hashes(chain.from_iterable(operations))
         asked = [(name, step) for name, written in hashes.items() for step in written.questions(*split_name(name))]
         replies = yield from self._transactions.one_by_one([step for _, step in asked], 2)
-        answered = zip(asked, replies, strict=True)
-        return [(EXPECT, db, (name,), own, reply, 0) for (name, (db, own)), reply in answered if not is_error(reply)]
+        checks: list[Write] = []
+        for (name, (db, question)), reply in zip(asked, replies, strict=True):
+            if not is_error(reply):
+                checks += [(EXPECT, db, (name,), one, b"", 0) for one in hashes[name].corrections(question, reply)]
+                checks.append((EXPECT, db, (name,), question, reply, 0))
+        return checks
 
 
 @dataclass(slots=True)
@@ -87,6 +95,8 @@ class WrittenHash:
     fields: set[bytes] = field(default_factory=set)
     sums: set[bytes] = field(default_factory=set)
     """Fields of HINCRBYFLOAT, which has no expected reply. After HPERSIST, only their values differ."""
+    deadlines: dict[bytes, int] = field(default_factory=dict)
+    """Those that the entry gives to fields, in ms."""
     may_be_empty: bool = False
     may_miss_deadline: bool = False
     """A follower may have deleted the key with its last field, and then created it anew."""
@@ -98,6 +108,17 @@ class WrittenHash:
             yield database, request(b"HMGET", key, *sorted(self.sums))
         if self.may_miss_deadline:
             yield database, request(b"PEXPIRETIME", key)
+
+    def corrections(self, question: bytes, reply: bytes) -> Iterator[bytes]:
+        """Yield the commands that replace the logged deadlines by those in the leader's reply."""
+        if not self.deadlines or (words := words_in(question))[0] != b"HPEXPIRETIME":
+            return
+        differing = defaultdict(list)
+        for name, element in zip(words[4:], elements_of(reply), strict=False):
+            if (deadline := int(element[1:])) > 0 and deadline != self.deadlines.get(name, deadline):
+                differing[deadline].append(name)
+        for deadline, names in differing.items():
+            yield request(b"HPEXPIREAT", words[1], deadline, b"XX", b"FIELDS", len(names), *names)
 
 
 def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
@@ -115,9 +136,18 @@ def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
         elif found and found.lastindex:
             written, words = hashes[names[0]], words_in(command)
             written.fields.update(words[2:3] if found[1] else _fields_in(words))
+            if found[2] and (logged := _deadline_in(words)):
+                written.deadlines.update(dict.fromkeys(_fields_in(words), logged))
             if words[0].lower() == b"hincrbyfloat":
                 written.sums.add(words[2])
     return hashes
+
+
+def _deadline_in(words: Sequence[bytes]) -> int:
+    """Return the deadline in ms that may stand for a relative expiry, or 0."""
+    if words[0].lower() == b"hpexpireat":
+        return integer_of(words[2]) or 0
+    return next((integer_of(value) or 0 for option, value in pairwise(words[2:]) if option == b"PXAT"), 0)
 
 
 def _fields_in(words: Sequence[bytes]) -> Sequence[bytes]:

@@ -18,7 +18,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 STRING_WRITES: Final = frozenset(
-    {b"set", b"append", b"setrange", b"setbit", b"bitfield"}
+    {b"set", b"append", b"setrange", b"setbit", b"bitfield", b"increx"}
     | {name for name, meaning in MEANINGS.items() if meaning.family == "counter"}
 )
 ATTEMPT: Final = -1

@@ -34,7 +34,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.protocol import max_value_bytes
-from dynomite_mp.protocol.redis import blocking, fragment, group_claims
+from dynomite_mp.protocol.redis import blocking, fragment, group_claims, increx
 from dynomite_mp.protocol.redis.categories import may_hang
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.protocol.redis.databases import named, unaddressed
@@ -146,8 +146,9 @@ def writes_of_command(database: int, command: bytes, reply: bytes) -> list[Write
     """The same for a write of another replica."""
     if (simple := simple_writes(database, command, reply, 0)) is not None:
         return simple
-    row = row_of(words := words_in(command))
-    return writes_of(database, row, words, command, reply) if row else []
+    if row := row_of(words := words_in(command)):
+        return writes_of(database, row, words, command, reply)
+    return _repeated(database, words, reply, 0) or []  # the values of its keys follow any other command
 
 
 class Effects:
@@ -204,7 +205,7 @@ class Effects:
             if state == KEYS_UNKNOWN:
                 written = [name for word in words[1:] if self._owns(name := named(calls.database, word))]
             self.mislogged.update(written if may_be_mislogged(words) else ())
-            calls.writes.extend(_of_newer(calls.database, words, reply, tuple(written), has_keys=state != NO_KEYS))
+            calls.writes.extend(_of_newer(calls, words, reply, tuple(written), has_keys=state != NO_KEYS))
         elif row.name in MESSAGES:
             calls.messages.append(words)
         elif row.name == "select":
@@ -232,14 +233,25 @@ def _has_risky_form(row: Command, words: Words) -> bool:
     return row.name == "hsetex" or (row.name == "set" and not COMPARISONS.isdisjoint(map(bytes.lower, words[3:])))
 
 
-def _of_newer(database: int, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:
-    """Return the writes of a command that is not in the table."""
+def _repeated(database: int, words: Words, reply: bytes, now_ms: int) -> list[Write] | None:
+    """Return the effect of a command that is not in the table, if that is known."""
     name = words[0].lower()
-    if name == b"msetex" and reply == b":0\r\n":  # its condition has failed, so it must not abort a WATCH
+    if name in (b"msetex", b"delex") and reply == b":0\r\n":  # it must not abort a WATCH or win a conflict
         return []
+    if name == b"increx" and (steps := increx.effect(words, reply, now_ms)) is not None:
+        keys = (named(database, words[1]),)
+        return [(MODIFY, database, keys, request(*step), b"", deadline_in(step)) for step in steps]
     if name in REPEATABLE:
         expected = reply if reply[0] == 58 else b""
         return [(MODIFY, database, (named(database, words[1]),), request(*words), expected, 0)]
+    return None
+
+
+def _of_newer(calls: Calls, words: Words, reply: bytes, written: tuple[bytes, ...], *, has_keys: bool) -> list[Write]:
+    """Return the writes of a command that is not in the table."""
+    name, database = words[0].lower(), calls.database
+    if (known := _repeated(database, words, reply, calls.now_ms)) is not None:
+        return known
     if not has_keys:
         return [(MODIFY, database, (), request(*words), b"", 0)]
     # A module's command may also write keys that it does not name, as the compaction rules of a time series do.

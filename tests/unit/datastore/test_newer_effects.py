@@ -1,0 +1,66 @@
+"""Writes of Redis 8 and Valkey 9 reach the followers as changes, and not as whole values."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from dynomite_mp.datastore.redis import executor, field_deadlines  # noqa: F401 - the executor must load first
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
+from dynomite_mp.datastore.redis.late_overwrites import merge_late
+from dynomite_mp.datastore.redis.writes import _of_newer, writes_of_command
+from dynomite_mp.protocol.log.entries import COMMAND, MODIFY, OVERWRITE
+from dynomite_mp.protocol.redis.replies import encode_reply
+from dynomite_mp.protocol.redis.requests import request
+
+
+def effect(line, reply):
+    calls = SimpleNamespace(database=0, now_ms=1000)
+    return _of_newer(calls, line.encode().split(), encode_reply(reply, 2), (b"k",), has_keys=True)
+
+
+def lines(writes):
+    return [b" ".join(write[COMMAND].split()[2::2]).decode().upper() or "whole value" for write in writes]
+
+
+@pytest.mark.parametrize(
+    ("line", "reply", "expected"),
+    [
+        ("DELEX k IFEQ other", 0, []),
+        ("INCREX k EX 5 UBOUND 9", [5, 1], ["INCREX K UBOUND 9", "PEXPIREAT K 6000"]),
+        ("INCREX k UBOUND 9 EX 5 ENX", [9, 0], []),
+        ("INCREX k UBOUND 9 SATURATE EXAT 5", [9, 0], ["INCREX K UBOUND 9 SATURATE", "PEXPIREAT K 5000"]),
+        ("INCREX k BYFLOAT 0.5 PERSIST", [b"1.5", b"0.5"], ["INCREX K BYFLOAT 0.5", "PERSIST K"]),
+        ("INCREX k BYINT 0", [0, 0], ["INCREX K BYINT 0"]),
+        ("INCREX k BYINT 0 UBOUND 1 EX 5", [9, 0], ["whole value"]),
+        ("INCREX k EX 5 ENX", [5, 1], ["whole value"]),
+    ],
+)
+def test_the_effect_follows_the_reply(line, reply, expected):
+    assert lines(effect(line, reply)) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "reply"), [("DELEX k", 1), ("XACKDEL k g IDS 1 1-0", [1]), ("ARSET k 0 v", 1), ("INCREX k", [2, 1])]
+)
+def test_a_merged_write_is_logged_for_the_followers(line, reply):
+    assert lines(writes_of_command(0, request(*line.split()), encode_reply(reply, 2))) == [line.upper()]
+
+
+@pytest.mark.parametrize(("deadline", "first"), [(0, "SET K 5"), (500, "UNLINK K")])
+def test_increx_is_repeated_on_top_of_a_late_set(deadline, first):
+    late = OVERWRITE, 0, (b"k",), request("SET", "k", 5), b"", deadline
+    history = [(1, late), (1_000_000, *effect("INCREX k", [1, 1]))]
+    assert lines(merge_late(KeyConflicts(), history, 1000)) == [first, "INCREX K"]
+
+
+@pytest.mark.parametrize("line", ["HPEXPIREAT k 5000 FIELDS 1 f", "HSETEX k PXAT 5000 FIELDS 1 f v"])
+@pytest.mark.parametrize(("at_leader", "added"), [(4999, ["HPEXPIREAT K 4999 XX FIELDS 1 F"]), (5000, []), (-1, [])])
+def test_a_follower_gets_the_leaders_field_deadline_before_it_compares(line, at_leader, added):
+    def one_by_one(steps, _protocol):
+        yield from ()
+        return [encode_reply([at_leader], 2) for _ in steps]
+
+    writes = [(MODIFY, 0, (b"k",), request(*line.split()), b"", 0)]
+    with pytest.raises(StopIteration) as done:
+        next(field_deadlines.FieldDeadlines(SimpleNamespace(one_by_one=one_by_one)).checks(writes, [writes]))
+    assert lines(done.value.value) == [*added, "HPEXPIRETIME K FIELDS 1 F"]
