@@ -1,6 +1,7 @@
 """`dynomite-mp recover`: shows why shards or a topology change are stuck, and passes on what the operator decides."""
 
 import json
+import os
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -99,10 +100,17 @@ def _await(config: "Config", wait_s: float, is_done: Callable[[Document], bool])
         time.sleep(POLL_S)
 
 
+def _lock_as_owner(paths: NodePaths) -> None:
+    """Lock data_dir until this process ends. The node may be unable to read files that root has written there."""
+    if (owner := paths.data_dir.stat().st_uid) != os.getuid():
+        fail(f"{paths.data_dir} belongs to another user; run this command with sudo -u '#{owner}'", ExitCode.FAILURE)
+    LockedFile.acquire(paths.lock_file)
+
+
 def _mark_restored(config: "Config") -> None:
     paths = NodePaths.of(config)
     try:
-        LockedFile.acquire(paths.lock_file)  # held until this process ends
+        _lock_as_owner(paths)
         shards = mark_as_copies(paths.data_dir)
     except (DynomiteError, OSError) as problem:
         fail(str(problem), ExitCode.FAILURE)
@@ -116,7 +124,7 @@ def _allow_move(config: "Config", *, is_agreed: bool) -> None:
     if not last_start(paths.data_dir).boot:
         fail(f"no node has used {paths.data_dir}; check --conf", ExitCode.FAILURE)
     try:
-        LockedFile.acquire(paths.lock_file)  # held until this process ends
+        _lock_as_owner(paths)
         check_owner(config, configured_topology(config), read_stored(paths.data_dir), paths.data_dir)
         confirm(f"give up the writes that only the original of {paths.data_dir} has", is_agreed=is_agreed)
         mark_as_copies(paths.data_dir)

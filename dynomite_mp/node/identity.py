@@ -47,6 +47,8 @@ class NodeIdentity:
     """Its location before a change of address that no peer has confirmed. The original may still be there."""
     former_boot: int = 0
     """The last start at `former` that this directory knows."""
+    new_addresses: tuple[tuple[str, int], ...] = ()
+    """The addresses of its starts since `former`. Gossip may know them, and they are not the original's."""
 
     @property
     def has_moved(self) -> bool:
@@ -58,13 +60,19 @@ class NodeIdentity:
         return cls(
             int(known["node_id"]), int(known["boot"]), INHERITS in known, str(known.get("address", "")),
             Location(*known.get("location", ())), Location(*known.get("former", ())), int(known.get("former_boot", 0)),
+            tuple((host, port) for host, port in known.get("new_addresses", ())),
         )  # fmt: skip
 
     def _started_at(self, address: str, location: Location) -> Self:
         former, boot = (self.former, self.former_boot) if self.has_moved else (self.location, self.boot)
+        started = replace(self, boot=self.boot + 1, address=address, location=location)
         if not former.has_other_address(location):
-            former, boot = NOWHERE, 0
-        return replace(self, boot=self.boot + 1, address=address, location=location, former=former, former_boot=boot)
+            return started.confirmed()
+        addresses = tuple(sorted({*self.new_addresses, (location.host, location.port)}))
+        return replace(started, former=former, former_boot=boot, new_addresses=addresses)
+
+    def confirmed(self) -> Self:
+        return replace(self, former=NOWHERE, former_boot=0, new_addresses=())
 
     @classmethod
     def next(cls, data_dir: Path, address: str = "", location: Location = NOWHERE) -> Self:
@@ -83,7 +91,8 @@ class NodeIdentity:
     def write(self, data_dir: Path) -> None:
         content = {"node_id": self.node_id, "boot": self.boot} | ({INHERITS: True} if self.inherits_password else {})
         move = {"location": self.location, "former": self.former, "former_boot": self.former_boot}
-        checked_files.write(data_dir / FILE, {**content, "address": self.address, **move})
+        addresses = {"address": self.address, "new_addresses": self.new_addresses}
+        checked_files.write(data_dir / FILE, {**content, **addresses, **move})
 
 
 def last_start(data_dir: Path) -> NodeIdentity:
@@ -97,10 +106,10 @@ def last_start(data_dir: Path) -> NodeIdentity:
 def confirm_move(data_dir: Path) -> None:
     """Record that the running node is the member. Raise OSError."""
     if (last := last_start(data_dir)).has_moved:
-        replace(last, former=NOWHERE, former_boot=0).write(data_dir)
+        last.confirmed().write(data_dir)
 
 
 def allow_move(data_dir: Path) -> None:
     """Let a stopped node be the member wherever it starts next. Raise OSError."""
     if (last := last_start(data_dir)).boot:
-        replace(last, location=NOWHERE, former=NOWHERE, former_boot=0).write(data_dir)
+        replace(last.confirmed(), location=NOWHERE).write(data_dir)

@@ -3,10 +3,12 @@
 import logging
 from pathlib import Path
 
-from dynomite_mp.config.reading import Config
+from dynomite_mp.config.reading import Config, SeedProvider
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.profiles import is_name
+from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.identity import Location, NodeIdentity
+from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.gossip.sockets import own_address_towards
 from dynomite_mp.workers.io.log.files import identity_of, mark_as_copies
 
@@ -20,7 +22,19 @@ def next_identity(config: Config, data_dir: Path) -> NodeIdentity:
     identity = NodeIdentity.next(data_dir, str(address), location)
     if identity.has_moved:
         mark_as_copies(data_dir)  # a disk image keeps the inodes, and lacks what the original has acknowledged since
+        if _is_alone(config, data_dir):
+            identity = identity.confirmed()
+            identity.write(data_dir)
     return identity
+
+
+def _is_alone(config: Config, data_dir: Path) -> bool:
+    """Whether this node is the whole cluster, so that no peer could confirm its address."""
+    stored = read_stored(data_dir)
+    if stored.map is not None:
+        return len(stored.map.nodes) == 1 and not stored.map.target
+    has_provider = config.dyn_seed_provider is not SeedProvider.SIMPLE
+    return len(stored.pinned) == len(list(configured_topology(config).nodes())) == 1 and not has_provider
 
 
 def _source_address(config: Config) -> str:

@@ -65,6 +65,12 @@ class ClusterViews:
         stored = self.stored
         return stored.id in stored.map.voters if stored.map else bool(stored.pinned or not self._config.join)
 
+    @property
+    def awaits_gossip(self) -> bool:
+        """Whether gossip decides on this node's place, and has not given it to this node."""
+        decides = self._config.enable_gossip and self.is_member and self.stored.map is None
+        return decides and not any(row.is_announced for row in self.told.rows)
+
     def take(self, snapshot: bytes = b"") -> ClusterView:
         """Reads the file, and takes a snapshot of gossip if there is one."""
         self.told = told = ClusterView.published(snapshot) if snapshot else self.told

@@ -249,7 +249,7 @@ class Membership:
 
     def _rows(self) -> Iterator[NodeRow]:
         """Yield the rows in order of precedence: this node first, then by how reliable the information is."""
-        yield membership_topology.member_row(self.own.member, is_local=True)
+        yield membership_topology.member_row(self.own.member, is_local=True, is_announced=self.announced)
         others = sorted(self.view.members.values(), key=lambda m: (m.profile.claim, m.node_id), reverse=True)
         yield from (membership_topology.member_row(m) for m in others if m.is_present)
         hidden = self._hidden_guests()

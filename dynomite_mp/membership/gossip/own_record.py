@@ -44,10 +44,10 @@ class Identity:
     state: NodeState = NodeState.JOINING
     incarnation: int = 0
     """A process that starts again within one boot begins above all incarnations of its predecessor."""
-    former_address: Address | None = None
-    """Where its data_dir was used before, if no peer has confirmed the move."""
+    new_addresses: tuple[Address, ...] = ()
+    """The addresses of its starts since a move that no peer has confirmed."""
     unknown_boot: int = 0
-    """From this boot on, the node at `former_address` may have writes that this data_dir lacks."""
+    """From this boot on, a record with any other address may stand for writes that this data_dir lacks."""
 
 
 class OwnRecord:
@@ -117,6 +117,8 @@ class OwnRecord:
 
     def _withdraw(self, address: Address, node_id: int) -> None:
         self.holder = address, node_id
+        if self.announced:
+            self._view.version += 1
         self._view.set_own(None)
         self._post.rumours.forget(self.node_id)
 
@@ -176,7 +178,7 @@ class OwnRecord:
         """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
         """
         member = self.member
-        if self._is_original(update):
+        if update.boot >= self._identity.unknown_boot and self._is_original(update, update.profile):
             self._is_clone = True
             self._meet_twin(update)
             return
@@ -210,12 +212,12 @@ class OwnRecord:
             self._post.figures.refutations += 1
             self._post.event(Happened.REFUTED, member, f"{update.liveness.name.lower()} by {update.by:x}")
 
-    def _is_original(self, update: Update) -> bool:
+    def _is_original(self, update: Update, profile: Profile | None) -> bool:
         """Whether this node is a clone of that member, which keeps its place even while it is down."""
         is_accepted = self.has_map or (self.announced and self.member.profile.claim >= ASKED_CLAIM)
-        if is_accepted or update.profile is None or update.liveness is Liveness.LEFT:
+        if is_accepted or not self._identity.new_addresses or profile is None or update.liveness is Liveness.LEFT:
             return False
-        return update.profile.address == self._identity.former_address and update.boot >= self._identity.unknown_boot
+        return profile.address not in (self.member.profile.address, *self._identity.new_addresses)
 
     def _prevails(self, update: Update) -> bool:
         """Whether a record with this node's id names another address, and takes precedence over this node's own."""
@@ -245,6 +247,8 @@ class OwnRecord:
         """Handle an update about another node with this node's place. Return True if the view should store it."""
         own = self.member.profile
         wins = (profile.claim, update.node_id) > (own.claim, self.node_id)
+        if (wins or not self.announced) and self._is_original(update, profile):
+            self._is_clone = True  # that node has replaced the one that this data_dir belonged to
         if self._frees_place(update.liveness) or profile.address == own.address:
             if wins or not self.announced:
                 self._take_place(update.node_id, profile.claim)

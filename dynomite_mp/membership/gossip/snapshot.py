@@ -49,6 +49,8 @@ class NodeRow:
     hints: Mapping[int, int] = field(default_factory=dict)
     """Writes that this node keeps for others, by their node id."""
     tls_port: int = 0
+    is_announced: bool = False
+    """Only of the local node: it has joined gossip, and no other node holds its place."""
 
     @property
     def address(self) -> Address:
@@ -61,7 +63,7 @@ class NodeRow:
         return [
             self.dc, self.rack, self.host, self.port, list(self.tokens), self.is_local, self.secured, self.node_id,
             self.boot, int(self.state), self.flavour, self.client_port, self.stats_port, self.hash, self.hash_tag,
-            self.version, dict(self.hints), self.tls_port,
+            self.version, dict(self.hints), self.tls_port, self.is_announced,
         ]  # fmt: skip
 
     @classmethod
@@ -76,13 +78,13 @@ class NodeRow:
 COLUMNS = len(NodeRow.__dataclass_fields__)
 
 
-def member_row(member: Member, *, is_local: bool = False) -> NodeRow:
+def member_row(member: Member, *, is_local: bool = False, is_announced: bool = False) -> NodeRow:
     profile = member.profile
     return NodeRow(
         profile.dc, profile.rack, profile.host, profile.port, profile.tokens, is_local,
         node_id=member.node_id, boot=member.boot, state=member.shown_state, flavour=OURS,
         client_port=profile.client_port, stats_port=profile.stats_port, hash=profile.hash, hash_tag=profile.hash_tag,
-        version=profile.version, hints=member.hints, tls_port=profile.tls_port,
+        version=profile.version, hints=member.hints, tls_port=profile.tls_port, is_announced=is_announced,
     )  # fmt: skip
 
 

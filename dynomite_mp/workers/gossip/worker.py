@@ -109,7 +109,7 @@ class GossipWorker(Worker):
             return identity
         is_copy = former.directory != start.location.directory
         unknown_boot = 0 if is_copy else replace(context, node_boot=start.former_boot + 1, boot=0).boot_id
-        return replace(identity, former_address=(former.host, former.port), unknown_boot=unknown_boot)
+        return replace(identity, new_addresses=start.new_addresses, unknown_boot=unknown_boot)
 
     async def _open(self, state: NodeState) -> None:
         config = self._mapped_config()

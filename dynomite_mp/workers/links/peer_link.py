@@ -286,6 +286,8 @@ class PeerLink:
             raise Refusal(f"it knows another process as this member, at {profile.member_address}")
         if SECURITY.has_moved and self.verdict is Verdict.UNKNOWN:
             raise Refusal("it has not yet reached this node at its new address")
+        if SECURITY.has_moved and SECURITY.awaits_gossip:  # the peer may be another clone that has this one as a seed
+            raise Refusal("gossip has not accepted this node at its new address")
         if why := difference(SECURITY.placement, profile) or database_conflict(SECURITY.databases, profile):
             raise Refusal(why)
 

@@ -95,6 +95,7 @@ class LinkSecurity:
         """The first database that this node serves, and that a peer leaves to other applications; 0: none."""
         self.instance = Instance()
         self.has_moved = False  # the node has a new address, and no peer has reached it there
+        self.awaits_gossip = False  # as ClusterViews.awaits_gossip
         self.profile: Callable[[Instance], bytes] | None = None
         """Returns what a process that accepts peers tells them about this node."""
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()

@@ -116,6 +116,49 @@ def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
     assert refuses_keys(clone)
 
 
+def elsewhere(nodes, node, *, with_disk):
+    """Return a node with the same settings at a new address."""
+    own = "listen", "dyn_listen", "stats_listen", "data_dir", "runtime_dir"
+    other = nodes.make(**{key: value for key, value in node.conf.items() if key not in own})
+    if with_disk:
+        (node.directory / "data").rename(other.directory / "data")
+    return other
+
+
+@pytest.mark.parametrize("with_disk", [True, False], ids=["moved", "replaced"])
+def test_an_old_copy_does_not_replace_a_member_that_has_another_address_by_now(nodes, with_disk):
+    former, peer, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
+    member = elsewhere(nodes, former, with_disk=with_disk).start()
+    keys = [f"key{number * 977}" for number in range(12)]
+    wait_for(lambda: all(peer.call("SET", key, "later") == b"OK" for key in keys), 30, "writes in both shards")
+    member.stop()
+    assert refuses_keys(clone.start())
+    member.start()
+    wait_for(lambda: all(peer.call("GET", key) == b"later" for key in keys), 30, "the later writes")
+
+
+def test_a_peer_that_follows_only_its_seeds_cannot_confirm_a_recognised_clone(nodes):
+    """A second clone does that too, until it has its first topology from gossip."""
+    _, _, clone = cloned(nodes, {"r1": 1, "r2": 1}, enable_gossip=True)
+    other = nodes.start(datacenter="dc2", rack="r1", tokens="0", dyn_seeds=[seed_line(clone)])
+    clone.conf["dyn_seeds"] = [*clone.conf["dyn_seeds"], seed_line(other)]
+    clone.start().logged("has this node's id", 30)
+    other.logged(f"peer {clone.host}:{PEER_PORT} is connected", 30)
+    assert refuses_keys(clone)
+    assert last_start(clone.directory / "data").has_moved
+
+
+def test_a_node_that_has_moved_alone_does_not_wait_for_its_first_peer(nodes):
+    former = nodes.start(datacenter="dc1", rack="r1", tokens="0")
+    write_at(former)
+    wait_for(lambda: read_stored(former.directory / "data").pinned, 30, "the stored tokens")
+    former.stop()
+    node = elsewhere(nodes, former, with_disk=True).start()
+    node.stop()
+    node.conf["dyn_seeds"] = [seed_line(nodes.make(datacenter="dc2", rack="r1", tokens="0"))]
+    assert not refuses_keys(node.start())
+
+
 def test_a_node_moves_to_another_address_with_its_disk(nodes):
     member, _, moved = cloned(nodes, {"r1": 1, "r2": 1}, enable_gossip=True, write_consistency="DC_QUORUM")
     shutil.rmtree(moved.directory / "data")

@@ -1,10 +1,13 @@
 """What `recover` says before it gives something up."""
 
+import os
+
 import pytest
 from click.testing import CliRunner
 
 from dynomite_mp.cli import commands, recover
 from dynomite_mp.metrics.recovery import BEFORE_SWITCH, LAST_COPIES, _change
+from dynomite_mp.node.identity import NodeIdentity
 
 NODE = "10.0.0.2:8101"
 
@@ -33,3 +36,15 @@ def test_the_question_names_what_a_topology_change_gives_up(monkeypatch, topolog
 def test_an_empty_name_is_a_usage_error(words):
     result = CliRunner().invoke(commands, ["recover", *words, "--conf", __file__])
     assert result.exit_code == 2 and " is empty" in result.stderr
+
+
+@pytest.mark.parametrize("option", ["--moved", "--restored"])
+def test_another_user_leaves_no_file_that_the_node_cannot_read(monkeypatch, tmp_path, option):
+    NodeIdentity.next(tmp_path)
+    conf = tmp_path / "node.yml"
+    conf.write_text(f"dyn_o_mite: {{listen: '127.0.0.1:1', dyn_listen: '127.0.0.1:2', data_dir: '{tmp_path}'}}")
+    before = {path: path.stat().st_ino for path in tmp_path.iterdir()}
+    monkeypatch.setattr(os, "getuid", lambda: tmp_path.stat().st_uid + 1)
+    result = CliRunner().invoke(commands, ["recover", option, "--conf", str(conf)])
+    assert result.exit_code == 1 and "belongs to another user" in result.stderr
+    assert {path: path.stat().st_ino for path in tmp_path.iterdir()} == before

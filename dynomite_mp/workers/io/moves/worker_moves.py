@@ -127,6 +127,7 @@ class WorkerMoves:
         links = list(links)
         if self._keeper is not None:
             self._keeper.swap(topology, links)
+        SECURITY.awaits_gossip = self._views.awaits_gossip
         had_peers = len(self._views.stored.pinned) > 1
         self._placement.swap(topology, links, is_member=self._views.is_member, had_peers=had_peers)
         self._follow_placement()
