@@ -13,6 +13,7 @@ from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KIND, MODIFY, OVERWRITE, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.redis import increx
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -55,7 +56,7 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
         return []
     later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)), key=itemgetter(0))
     _, database, keys, _, _, deadline = overwrite
-    key, later = split_name(keys[0])[1], list(_resolved(deadline, later))
+    key, later = split_name(keys[0])[1], list(_resolved(deadline, list(_separated(later))))
     if (start := _last_creation(deadline, later)) is not None:
         first = later[start][1]
         if _name(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
@@ -71,6 +72,19 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
         # If the deadline has passed when these run, the repeated writes create a key without one.
         merged.append((REPLAY, database, keys, request(b"PEXPIREAT", key, deadline), b"", deadline))
     return merged
+
+
+def _separated(later: Sequence[tuple[int, Write]]) -> Iterator[tuple[int, Write]]:
+    """Divide each INCREX that may change the deadline into its increment and an attempt."""
+    for when, write in later:
+        if _name(write) != b"increx":
+            yield when, write
+            continue
+        _, database, keys, command, _, _ = write
+        increment, expiry = increx.split(words_in(command), 0)
+        yield when, (MODIFY, database, keys, request(*increment), b"", 0)
+        if expiry and (attempt := attempt_of(request(*expiry[0]), 0)):
+            yield when, (ATTEMPT, database, keys, attempt[COMMAND], b"", attempt[DEADLINE])
 
 
 def _resolved(deadline: int, later: Sequence[tuple[int, Write]]) -> Iterator[tuple[int, Write]]:

@@ -238,9 +238,13 @@ def _repeated(database: int, words: Words, reply: bytes, now_ms: int) -> list[Wr
     name = words[0].lower()
     if name in (b"msetex", b"delex") and reply == b":0\r\n":  # it must not abort a WATCH or win a conflict
         return []
-    if name == b"increx" and (steps := increx.effect(words, reply, now_ms)) is not None:
-        keys = (named(database, words[1]),)
-        return [(MODIFY, database, keys, request(*step), b"", deadline_in(step)) for step in steps]
+    if name == b"msetex" and b"keepttl" in map(bytes.lower, words[(end := 2 + 2 * int(words[1])) :]):  # no overwrite
+        sets = {words[at]: request(b"SET", *words[at : at + 2], b"KEEPTTL") for at in range(2, end, 2)}
+        return [(MODIFY, database, (named(database, key),), one, b"", 0) for key, one in sets.items()]
+    if name == b"increx":
+        keys, steps = (named(database, words[1]),), increx.effect(words, reply, now_ms)
+        replies = [reply if reply.startswith(b"*2\r\n:") else b"", b""]  # a fraction depends on the protocol
+        return [(MODIFY, database, keys, request(*one), replies[at], deadline_in(one)) for at, one in enumerate(steps)]
     if name in REPEATABLE:
         expected = reply if reply[0] == 58 else b""
         return [(MODIFY, database, (named(database, words[1]),), request(*words), expected, 0)]

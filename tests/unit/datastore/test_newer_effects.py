@@ -26,13 +26,15 @@ def lines(writes):
     ("line", "reply", "expected"),
     [
         ("DELEX k IFEQ other", 0, []),
+        ("MSETEX 2 a 1 b 2 XX KEEPTTL", 1, ["SET A 1 KEEPTTL", "SET B 2 KEEPTTL"]),
+        ("MSETEX 1 a keepttl", 1, ["whole value"]),
         ("INCREX k EX 5 UBOUND 9", [5, 1], ["INCREX K UBOUND 9", "PEXPIREAT K 6000"]),
         ("INCREX k UBOUND 9 EX 5 ENX", [9, 0], []),
         ("INCREX k UBOUND 9 SATURATE EXAT 5", [9, 0], ["INCREX K UBOUND 9 SATURATE", "PEXPIREAT K 5000"]),
         ("INCREX k BYFLOAT 0.5 PERSIST", [b"1.5", b"0.5"], ["INCREX K BYFLOAT 0.5", "PERSIST K"]),
         ("INCREX k BYINT 0", [0, 0], ["INCREX K BYINT 0"]),
-        ("INCREX k BYINT 0 UBOUND 1 EX 5", [9, 0], ["whole value"]),
-        ("INCREX k EX 5 ENX", [5, 1], ["whole value"]),
+        ("INCREX k BYINT 0 UBOUND 1 EX 5", [9, 0], ["INCREX K BYINT 0 UBOUND 1 PXAT 6000"]),
+        ("INCREX k EX 5 ENX", [5, 1], ["INCREX K PXAT 6000 ENX"]),
     ],
 )
 def test_the_effect_follows_the_reply(line, reply, expected):
@@ -51,6 +53,13 @@ def test_increx_is_repeated_on_top_of_a_late_set(deadline, first):
     late = OVERWRITE, 0, (b"k",), request("SET", "k", 5), b"", deadline
     history = [(1, late), (1_000_000, *effect("INCREX k", [1, 1]))]
     assert lines(merge_late(KeyConflicts(), history, 1000)) == [first, "INCREX K"]
+
+
+@pytest.mark.parametrize(("own", "deadline"), [(0, 6000), (9000, 9000)])
+def test_increx_with_enx_keeps_the_deadline_of_a_late_set(own, deadline):
+    late = OVERWRITE, 0, (b"k",), request("SET", "k", 5), b"", own
+    history = [(1, late), (1_000_000, *effect("INCREX k EX 5 ENX", [1, 1]))]
+    assert lines(merge_late(KeyConflicts(), history, 1000)) == ["SET K 5", "INCREX K", f"PEXPIREAT K {deadline}"]
 
 
 @pytest.mark.parametrize("line", ["HPEXPIREAT k 5000 FIELDS 1 f", "HSETEX k PXAT 5000 FIELDS 1 f v"])
