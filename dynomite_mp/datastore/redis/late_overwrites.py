@@ -57,6 +57,8 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
     later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)), key=itemgetter(0))
     _, database, keys, _, _, deadline = overwrite
     key, later = split_name(keys[0])[1], list(_resolved(deadline, list(_separated(later))))
+    if _is_replaced(overwrite, [write for _, write in later if not _changes_deadline(write)]):
+        return []
     if (start := _last_creation(deadline, later)) is not None:
         first = later[start][1]
         if _name(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
@@ -72,6 +74,17 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
         # If the deadline has passed when these run, the repeated writes create a key without one.
         merged.append((REPLAY, database, keys, request(b"PEXPIREAT", key, deadline), b"", deadline))
     return merged
+
+
+def _is_replaced(overwrite: Write, changes: Sequence[Write]) -> bool:
+    """Return whether the key was created again after a DELEX that may delete the overwrite's value too."""
+    for at, write in enumerate(changes[:-1]):
+        if _name(write) == b"delex":
+            condition, value = words_in(write[COMMAND])[2:], words_in(overwrite[COMMAND])[2:3]
+            failing = b"ifne" if condition[1:] == value else b"ifeq"
+            if at or not condition or condition[0].lower() != failing:
+                return True
+    return False
 
 
 def _separated(later: Sequence[tuple[int, Write]]) -> Iterator[tuple[int, Write]]:

@@ -8,6 +8,7 @@ A follower that had to reload a key could be elected first, and would then have 
 The values are read right after the transaction. Nothing can write in between, because only this connection writes the
 shard's keys. So they are the values at the end of the entry, and go into the last operation that writes each key.
 A key that a command only reads gets no value, because the merge rules would take that for an overwrite.
+A RENAME or COPY that replaces an unknown value by a known one stays, so that a late SET of its source can follow it.
 
 The checks of an entry do not follow a key through a SWAPDB. So an entry with one has the values of all keys that its
 writes name in the swapped databases, under each name that they can have there, and behind the last SWAPDB.
@@ -18,13 +19,21 @@ from collections.abc import Callable, Iterable, Sequence
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis import key_conflicts  # not by name: the compiled executor imports this module
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
 
 
 def written_by(write: Write) -> list[bytes]:
     return [key for part in key_conflicts.by_key(write) for key in part[KEYS]]
+
+
+def _replaces_target(write: Write) -> bool:
+    if len(write[KEYS]) != 2 or not write[COMMAND] or write[KIND] == CANCELLED:
+        return False
+    name, *arguments = map(bytes.lower, words_in(write[COMMAND]))
+    return name == b"rename" or (name == b"copy" and b"replace" in arguments[2:])
 
 
 def with_values(
@@ -41,6 +50,8 @@ def with_values(
     for at, writes in enumerate(operations):
         for write in writes:
             moved = in_others(write[KEYS], swapped) if swapped else ()
+            if not (swapped or are_merged[at]) and _replaces_target(write) and write[KEYS][0] not in last:
+                last.pop(write[KEYS][1], None)
             is_known = write[KIND] != RELOAD and not moved and last.keys().isdisjoint(write[KEYS])
             if is_known or write[KIND] == CANCELLED:
                 kept[at].append(write)

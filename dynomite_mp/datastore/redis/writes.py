@@ -66,6 +66,12 @@ REPEATABLE: Final = frozenset(
 )
 """The same for commands of Redis 8 with one key. They are not in the table, because a leader of an earlier release
 would take them for reads if they came as plain commands."""
+NEWER_READS: Final = frozenset(
+    {b"vcard", b"vdim", b"vemb", b"vgetattr", b"vinfo", b"vismember", b"vlinks", b"vrandmember", b"vrange"}
+    | {b"vsim", b"arcount", b"arget", b"argetrange", b"argrep", b"arinfo", b"arlastitems", b"arlen", b"armget"}
+    | {b"arnext", b"arop", b"arscan", b"digest"}
+)
+"""A transaction does not tell its leader which of the commands outside the table only read."""
 COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 """Equal datastores may reply differently to these, or the difference does not matter."""
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
@@ -204,6 +210,7 @@ class Effects:
         if row is None:
             if state == KEYS_UNKNOWN:
                 written = [name for word in words[1:] if self._owns(name := named(calls.database, word))]
+            written = _own_keys(calls.database, words, written)
             self.mislogged.update(written if may_be_mislogged(words) else ())
             calls.writes.extend(_of_newer(calls, words, reply, tuple(written), has_keys=state != NO_KEYS))
         elif row.name in MESSAGES:
@@ -231,6 +238,15 @@ class Effects:
 def _has_risky_form(row: Command, words: Words) -> bool:
     """Keep the frequent writes away from `may_be_mislogged`, which is interpreted."""
     return row.name == "hsetex" or (row.name == "set" and not COMPARISONS.isdisjoint(map(bytes.lower, words[3:])))
+
+
+def _own_keys(database: int, words: Words, candidates: Sequence[bytes]) -> Sequence[bytes]:
+    """Leave out the other keys of a command's transaction, because their values would count as overwrites."""
+    if (name := words[0].lower()) in NEWER_READS:
+        return ()
+    arguments = words[2 : 2 + 2 * int(words[1]) : 2] if name == b"msetex" else words[1:]
+    own = {named(database, word) for word in (arguments[:1] if name == b"vadd" else arguments)}
+    return [key for key in candidates if key in own] or candidates
 
 
 def _repeated(database: int, words: Words, reply: bytes, now_ms: int) -> list[Write] | None:

@@ -7,10 +7,13 @@ import pytest
 from dynomite_mp.datastore.redis import executor, field_deadlines  # noqa: F401 - the executor must load first
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
 from dynomite_mp.datastore.redis.late_overwrites import merge_late
-from dynomite_mp.datastore.redis.writes import _of_newer, writes_of_command
-from dynomite_mp.protocol.log.entries import COMMAND, MODIFY, OVERWRITE
+from dynomite_mp.datastore.redis.unknown_effects import with_values
+from dynomite_mp.datastore.redis.writes import Effects, _of_newer, writes_of_command
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, MODIFY, OVERWRITE
+from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import encode_reply
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_probes import KEYS_KNOWN
 
 
 def effect(line, reply):
@@ -73,3 +76,35 @@ def test_a_follower_gets_the_leaders_field_deadline_before_it_compares(line, at_
     with pytest.raises(StopIteration) as done:
         next(field_deadlines.FieldDeadlines(SimpleNamespace(one_by_one=one_by_one)).checks(writes, [writes]))
     assert lines(done.value.value) == [*added, "HPEXPIRETIME K FIELDS 1 F"]
+
+
+@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize(
+    ("line", "keys"), [(b"MSETEX 1 a b", [b"a"]), (b"VADD b FP32 v a", [b"b"]), (b"DIGEST a", [])]
+)
+def test_a_command_writes_no_other_key_of_its_transaction(database, line, keys):
+    calls = SimpleNamespace(database=database, now_ms=1000, writes=[])
+    of_transaction = [named(database, key) for key in (b"a", b"b")]
+    Effects(bool, True).note_call(calls, line.split(), b":1\r\n", of_transaction, KEYS_KNOWN)
+    assert {key for write in calls.writes for key in write[KEYS]} == {named(database, key) for key in keys}
+
+
+@pytest.mark.parametrize(("condition", "is_kept"), [("", False), ("IFEQ 5", False), ("IFEQ 4", True), ("IFNE 5", True)])
+def test_a_late_set_does_not_touch_a_key_that_was_created_after_its_deletion(condition, is_kept):
+    late = OVERWRITE, 0, (b"k",), request("SET", "k", 5), b"", 9000
+    history = [(1, late), (2, *effect(f"DELEX k {condition}", 1)), (3, *effect("INCREX k", [1, 1]))]
+    assert bool(merge_late(KeyConflicts(), history, 1000)) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("line", "stays"), [("RENAME a k", True), ("COPY a k REPLACE", True), ("RENAME k a", False), ("COPY a k", False)]
+)
+def test_a_known_value_replaces_an_unknown_one_by_its_command(line, stays):
+    def values(keys, *_):
+        yield from ()
+        return [(OVERWRITE, 0, (key,), b"", b"", 0) for key in keys]
+
+    copying = writes_of_command(0, request(*line.split()), b":1\r\n")
+    with pytest.raises(StopIteration) as done:
+        next(with_values([effect("MSETEX 1 k v", 1), copying], [False, False], values, 1000))
+    assert set(lines(done.value.value[1])) == {line.upper() if stays else "whole value"}
