@@ -228,6 +228,10 @@ class Datastore(Protocol):
         """The same applied writes, for a node whose clock shows `now_ms`. If the datastore `counts_by_node_clock`,
         each deadline is computed again from the time that its key has left."""
 
+    def with_earlier_deadlines(self, writes: Sequence[Write], by_ms: int) -> list[Write]:
+        """The same blind overwrites. If the datastore `counts_by_node_clock`, each command sets a deadline that is
+        `by_ms` before the write's DEADLINE. That field stays, so a second call replaces the result of the first."""
+
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""
 

@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
-from dynomite_mp.datastore.memcached.deadlines import deadline_in, replace_deadline
+from dynomite_mp.datastore.memcached.deadlines import LONG_AGO, deadline_in, replace_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
@@ -242,6 +242,12 @@ class MemcacheStore:
         return [
             (kind, database, own, replace_deadline(command, deadlines[own[0]]) if own and command else command, more, 0)
             for kind, database, own, command, more, _ in writes
+        ]
+
+    def with_earlier_deadlines(self, writes: Sequence[Write], by_ms: int) -> list[Write]:
+        return [
+            (kind, database, keys, replace_deadline(command, max((at_ms - by_ms) // 1000, LONG_AGO)), more, at_ms)
+            for kind, database, keys, command, more, at_ms in writes
         ]
 
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:

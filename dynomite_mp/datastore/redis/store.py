@@ -360,6 +360,9 @@ class RedisStore:
         yield from ()
         return list(writes)
 
+    def with_earlier_deadlines(self, writes: Sequence[Write], by_ms: int) -> list[Write]:
+        return list(writes)
+
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         found: list[Write] = []
         for _, database, keys, command, _, deadline in writes:

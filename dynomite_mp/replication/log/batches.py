@@ -55,6 +55,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, only_deadlines
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
 from dynomite_mp.replication.log.slow_requests import SlowRequests
 
@@ -87,6 +88,7 @@ class Batches:
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
         self._slow = SlowRequests(env)
+        self.execute = self._limit_and_execute if copy.datastore.counts_by_node_clock else self._execute
 
     def forget_old(self) -> None:
         """To be called about once a second, between two batches."""
@@ -138,7 +140,11 @@ class Batches:
             batch.entry = batch.entry._replace(clock=batch.started_us)
         return batch
 
-    def execute(self) -> Job[Batch]:
+    def _limit_and_execute(self) -> Job[Batch]:
+        limit_deadlines(self.waiting, self._env, self._copy.datastore)
+        return (yield from self._execute())
+
+    def _execute(self) -> Job[Batch]:
         batch = Batch(self._env.wall_us())
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:

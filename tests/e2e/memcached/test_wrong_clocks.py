@@ -1,6 +1,8 @@
 """Items keep the time that they have left when a node with a wrong clock sends them to a leader."""
 
+import os
 import shutil
+import signal
 from unittest.mock import Mock
 
 import pytest
@@ -81,3 +83,32 @@ def test_a_former_owner_counts_deadlines_from_the_clock_of_most_nodes():
         except StopIteration:
             [(_, _, [operation], _)] = sender.take.call_args.args[0].entries
     assert 500 < int(operation[WRITES][0][COMMAND].partition(b" T")[2].split()[0]) - right_s < 1100
+
+
+def test_a_set_in_the_outbox_gains_no_time_when_the_clock_is_set_back():
+    with BareMemcached() as server, server.connect() as store:
+
+        def prepare(nodes):
+            for node in nodes:
+                give_own_clock(node)
+            nodes[0].conf["servers"] = [server.server]
+
+        conf = {"data_store": "memcache", "peer_silence_ms": 2000, "timeout": 30_000}
+        with running_cluster(LAYOUTS["1x3"], prepare=prepare, **conf) as cluster, Text(cluster.nodes[0].host) as client:
+            node, *others = cluster.nodes
+            cluster.wait_leading()
+            for other in others:
+                other.stop()
+            wait_for(lambda: client.call(b"incr other 1") and "isolated" in roles(node)[0], 30)
+            assert client.call(b"add first 0 0 1\r\n1") == b"STORED\r\n"
+            pid = int(store.call(b"stats").split()[2])
+            os.kill(pid, signal.SIGSTOP)
+            try:
+                for key, seconds in (b"running", 0), (b"waiting", 1000), (b"lasting", 0):
+                    assert client.set(key, b"1", seconds=seconds) == b"STORED\r\n"
+                set_clock(node, -3600)
+            finally:
+                os.kill(pid, signal.SIGCONT)
+            wait_for(lambda: client.call(b"add lasting 0 0 1\r\n1") == b"NOT_STORED\r\n", 30)
+            assert store.call(b"mg lasting t") == b"HD t-1\r\n"
+            assert 500 < int(store.call(b"mg waiting t")[4:]) < 1100
