@@ -18,11 +18,8 @@ from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
-    COMMAND,
     KEYS,
-    KIND,
     OVERWRITE,
-    RELOAD,
     RESERVED,
     RESTATE,
     TIMESTAMP,
@@ -50,14 +47,14 @@ from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.batch import Answer, Batch
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, only_deadlines
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
-from dynomite_mp.replication.log.slow_requests import SlowRequests
+from dynomite_mp.replication.log.slow_requests import SlowRequests, log_results
+from dynomite_mp.replication.log.unlogged_overwrites import UnloggedOverwrites
 
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
 SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace a leader for being busy
@@ -79,6 +76,7 @@ class Batches:
         self._executor = copy.datastore.executor()
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
+        self._unlogged = UnloggedOverwrites(copy, is_isolated=term < 0)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)
         self._later = LaterWrites(copy, self._began_us, env.commands.sets_deadline)
@@ -149,14 +147,20 @@ class Batches:
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:
             is_new = asked.request.number > self._copy.origins.get(asked.origin, 0)
-            if asked.request.kind >= BLIND and is_new and not self._has_read_log(asked.origin, asked.request):
+            is_unlogged = not is_new and (yield from self._unlogged.has(asked))
+            is_due = is_new or is_unlogged
+            if asked.request.kind >= BLIND and is_due and not self._has_read_log(asked.origin, asked.request):
                 self._postpone(asked.origin)
                 yield from self._copy.datastore.pause()
                 break
             missed = self._missed.get(asked.origin) if asked.request.kind == BLIND and batch.works else None
             if missed is not None and missed.are_copied(asked.request.payload):
                 break  # every write of the targets must be in the log
-            yield from self._add_other(batch, self._pop())
+            if not is_unlogged:
+                yield from self._add_other(batch, self._pop())
+            elif self._add_blind(batch, asked.origin, asked.request):
+                self._unlogged.remove(asked)
+                batch.end_request(self._pop())
         yield from self._run(batch)
         self.running = None
         return batch
@@ -375,23 +379,6 @@ class Batches:
             yield from self._run(batch)
         return batch
 
-    def _log_results(self, batch: Batch) -> Job[None]:
-        """Replace the commands that may have made a transaction slow by the values that they have computed. Otherwise
-        each would hang the datastores of all followers and datacenters too. A key that was only read gets no value,
-        because the merge rules would take that for an overwrite."""
-        datastore, later = self._copy.datastore, set[bytes]()
-        self._env.note_large(batch.size_bytes)
-        for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
-            keys = [key for write in work.writes for key in write[KEYS]]
-            command = work.writes[0][COMMAND] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
-            if command and self._env.commands.may_hang(command):
-                parts = datastore.by_key(work.writes[0])
-                if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[KIND] == RELOAD for part in parts):
-                    written = [key for part in parts for key in part[KEYS]]
-                    work.writes = yield from datastore.values(written, False, self._env.wall_ms())
-                    yield from datastore.verify()
-            later.update(keys if all(write[KEYS] for write in work.writes) else [ALL_KEYS])
-
     def _run(self, batch: Batch) -> Job[None]:
         env, copy = self._env, self._copy
         origins, record = copy.origins, None
@@ -407,7 +394,7 @@ class Batches:
         began_us = env.monotonic_us()
         executed = yield from self._executor.run(batch.works, record, self._clock_ms)
         if env.monotonic_us() - began_us > 1000 * SLOW_SHARE * env.limits.timeout_ms:
-            yield from self._log_results(batch)
+            yield from log_results(env, copy, batch)
         operations: list[Operation] = []
         if not self._take_results(batch, operations):
             yield from self._answer_merges(batch, operations)

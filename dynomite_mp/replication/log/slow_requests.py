@@ -1,11 +1,16 @@
-"""Remembers which of a leader's running requests can keep a datastore busy for long.
+"""Remembers which of a leader's running requests can keep a datastore busy for long, and logs their results.
 
 Invariant: each request is parsed once. A large one can take longer than the interval between two inquiries about it,
 and the leader would then send no heartbeat.
 """
 
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, KEYS, KIND, RELOAD
 from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.log.batch import Batch
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
 class SlowRequests:
@@ -22,3 +27,21 @@ class SlowRequests:
 
     def clear(self) -> None:
         self._known.clear()
+
+
+def log_results(env: Environment, copy: LocalCopy, batch: Batch) -> Job[None]:
+    """Replace the commands that may have made a transaction slow by the values that they have computed. Otherwise
+    each would hang the datastores of all followers and datacenters too. A key that was only read gets no value,
+    because the merge rules would take that for an overwrite."""
+    datastore, later = copy.datastore, set[bytes]()
+    env.note_large(batch.size_bytes)
+    for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
+        keys = [key for write in work.writes for key in write[KEYS]]
+        command = work.writes[0][COMMAND] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
+        if command and env.commands.may_hang(command):
+            parts = datastore.by_key(work.writes[0])
+            if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[KIND] == RELOAD for part in parts):
+                written = [key for part in parts for key in part[KEYS]]
+                work.writes = yield from datastore.values(written, False, env.wall_ms())
+                yield from datastore.verify()
+        later.update(keys if all(write[KEYS] for write in work.writes) else [ALL_KEYS])
