@@ -233,7 +233,11 @@ def start_again(stage: Stage, node: Node, rng: random.Random) -> None:
 
 def kill_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """SIGKILL to all its processes at once, a managed datastore included."""
-    signal_all(victim.processes(), signal.SIGKILL)
+    processes = victim.processes()
+    for process in processes:  # otherwise an io worker can outlive its datastore, and report that failure
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process.suspend()
+    signal_all(processes, signal.SIGKILL)
     victim.wait()
     return Strike("killed", functools.partial(start_again, stage, victim, rng), {(victim.host, EVERYTHING)}, (victim,))
 
