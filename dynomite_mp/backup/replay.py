@@ -270,13 +270,18 @@ class Replay:
         """Return the keys that may now differ from the source's."""
         commands, places, largest = list[Words](), [], self._target.largest_bytes
         probes: dict[Name, int | None] = {}  # where the reply to PTTL is; None if the key's expiry cannot matter
-        for database, group in itertools.groupby(changes, lambda change: change.names[0][0]):
+        groups = [(one, list(group)) for one, group in itertools.groupby(changes, lambda change: change.names[0][0])]
+        for database, group in groups:  # first, because a read behind writes for several shards waits for them
             commands.append((b"SELECT", database))
             for change in group:
                 assert change.words
                 for name in (name for name in change.names if name not in probes):
                     probes[name] = len(commands) if name in self._volatile and not _is_overwrite(change.words) else None
                     commands += [] if probes[name] is None else [(b"PTTL", name[1])]
+        for database, group in groups:
+            commands.append((b"SELECT", database))
+            for change in group:
+                assert change.words
                 fits = all(len(word) <= largest for word in change.words if isinstance(word, bytes))
                 places.append(len(commands) if fits else None)
                 commands += [change.words] if fits else []
