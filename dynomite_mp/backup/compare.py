@@ -26,12 +26,13 @@ class Comparison:
         self._target, self._progress = target, progress
         self._tolerance_ms = max(expiry_tolerance_ms, target.expiry_tolerance_ms)
 
-    def differing(self, expected: Batch) -> list[tuple[RdbEntry, str]]:
+    def differing(self, expected: Batch, expired_until_ms: int = 0) -> list[tuple[RdbEntry, str]]:
         """Return the expected entries that the cluster does not have, and how each differs."""
         found = []
         for database, group in itertools.groupby(expected, lambda entry: entry.database):
             entries = list(group)
-            actual, now = self._target.fetch(database, [entry.key for entry in entries]), self._target.cluster.now_ms()
+            actual = self._target.fetch(database, [entry.key for entry in entries])
+            now = max(self._target.cluster.now_ms(), expired_until_ms)
             found += [
                 (one, how) for one, other in zip(entries, actual, strict=True) if (how := self._how(one, other, now))
             ]

@@ -173,7 +173,7 @@ class Importer:
         if self._cut_over.idle_s is None:
             return False
         if self._options.drops_field_expiries:  # the cluster has no expiry that tells an expired field from an HDEL
-            counts = [source.ask(RedisServer.write_counts) for source in self._sources]
+            counts = [source.write_counts() for source in self._sources]
             if None in counts or counts != self._write_counts:
                 self._write_counts, self._counts_changed_s = counts, time.monotonic()
             changed_s = min(changed_s, self._counts_changed_s)
@@ -451,12 +451,13 @@ class Importer:
                 entries = [entry for entry, _ in comparison.differing(batch)]
                 if entries:
                     self._refuse_restart(source, run_ids[source])
+                    # An expiry is no write, and the source's clock may be ahead of the cluster's.
+                    differing += len(comparison.differing(entries, source.ask(RedisServer.time_ms) or 0))
                 deletes = not all(entry.dump for entry in entries)
                 if deletes and self._is_flushed(source, batch[0].database, flushes) and not is_confirmed:
                     self._loader.confirm_flush(sum(len(gone) for _, gone in self._extra(checkpoint.scanned)))
                     is_confirmed = True
                 self._copy_changes(batch, entries, checkpoint)
-                differing += len(entries)
             codes = self._libraries()
             before, activity = activity, [source.ask(RedisServer.activity) for source in self._sources]
             if differing > self._target.tally.failed.count or any(map(Activity.has_writes_since, activity, before)):

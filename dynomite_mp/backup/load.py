@@ -24,7 +24,7 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.manifest import FILE_NAME, MANIFEST
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
-from dynomite_mp.backup.rehearsal import Rehearsal
+from dynomite_mp.backup.rehearsal import Rehearsal, check_listing
 from dynomite_mp.backup.sample import Sample, most_lasting
 from dynomite_mp.backup.servers import fetched
 from dynomite_mp.backup.target import Tally, Target, without_expired
@@ -129,7 +129,7 @@ class Loader:
             )
         self._confirm = confirm
         self.target, self.options, self.progress = target, options, progress
-        self._check_datacenters()
+        self._check_listing()
         self.check_source: Callable[[], None] = lambda: None
         self.now_ms = target.cluster.now_ms
         self.is_resumed = False
@@ -138,12 +138,9 @@ class Loader:
         self._sample = Sample()
         self._evictions = target.cluster.evictions() if options.writes else {}
 
-    def _check_datacenters(self) -> None:
-        if self.options.replaces and (why := self.target.cluster.remote_doubt()):
-            raise BackupError(
-                f"{why}, so --replace would leave the keys that only that datacenter has",
-                "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
-            )
+    def _check_listing(self) -> None:
+        if self.options.replaces:
+            check_listing(self.target, self.progress)
 
     def _open_checkpoint(self, source: tuple[object, ...]) -> Checkpoint:
         options = self.options
@@ -287,7 +284,7 @@ class Loader:
         if step:
             self._confirm(step)
             # The rehearsal and the question can take hours, so the state of both sides is checked again.
-            self._check_datacenters()
+            self._check_listing()
             self.check_source()
             Rehearsal(self.target, verifies=False)  # tests the quorum of every shard
 

@@ -21,7 +21,8 @@ from typing import Final
 from dynomite_mp.backup import libraries, values
 from dynomite_mp.backup.cluster import Member
 from dynomite_mp.backup.connection import Words, is_error
-from dynomite_mp.backup.progress import Problems
+from dynomite_mp.backup.create import doubts
+from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, version_of
 from dynomite_mp.backup.target import RedisTarget, Tally, Target
 from dynomite_mp.errors import BackupError, StoreError
@@ -43,6 +44,24 @@ def _owners(members: Sequence[Member], tokens: Sequence[int]) -> list[tuple[Memb
         racks.setdefault((member.datacenter, member.rack), []).append(member)
     rings = [(rack, Continuum([member.tokens for member in rack])) for rack in racks.values()]
     return [tuple(rack[ring.owner(token)] for rack, ring in rings) for token in tokens]
+
+
+def check_listing(target: Target, progress: Progress) -> None:
+    """Check that the target lists all keys of the cluster, because --replace deletes only the listed ones."""
+    cluster = target.cluster
+    if why := cluster.remote_doubt():
+        raise BackupError(
+            f"{why}, so --replace would leave the keys that only that datacenter has",
+            "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
+        )
+    if cluster.is_memcached or target.consistency != "DC_ONE":
+        return  # the listing itself uses only current replicas
+    stale = doubts(cluster, cluster.neighbours())
+    if cluster.contact in stale:
+        risk = f"--replace cannot delete the keys that {cluster.contact.address} is missing: {stale[cluster.contact]}"
+        if racks := {one.rack for one in cluster.neighbours()} - {one.rack for one in stale}:
+            raise BackupError(risk, f"name a node of the rack {min(racks)}, which is in sync")
+        progress.note(risk)
 
 
 class Rehearsal:

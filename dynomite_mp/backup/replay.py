@@ -268,7 +268,7 @@ class Replay:
 
     def _send(self, changes: list[_Change]) -> set[Name]:
         """Return the keys that may now differ from the source's."""
-        commands, places, largest = list[Words](), [], self._target.largest_bytes
+        commands, places = list[Words](), []
         probes: dict[Name, int | None] = {}  # where the reply to PTTL is; None if the key's expiry cannot matter
         groups = [(one, list(group)) for one, group in itertools.groupby(changes, lambda change: change.names[0][0])]
         for database, group in groups:  # first, because a read behind writes for several shards waits for them
@@ -282,9 +282,10 @@ class Replay:
             commands.append((b"SELECT", database))
             for change in group:
                 assert change.words
-                fits = all(len(word) <= largest for word in change.words if isinstance(word, bytes))
+                fits = self._fits(change.words)
                 places.append(len(commands) if fits else None)
                 commands += [change.words] if fits else []
+        field_ends_ms, deleted_ms = self._field_ends_ms(changes), 0.0  # the latest expiry of anything deleted
         sent_ms = self._loader.now_ms()
         replies = self._target.execute(commands) if commands else []
         if replies is None:
@@ -298,14 +299,38 @@ class Replay:
             if place is None or _has_failed(change, replies[place]) or wrong.intersection(change.names):
                 wrong.update(change.names)
             elif command in DELETES:
-                if replies[place] and not may_have_expired:
-                    self.written_s = time.monotonic()
+                end_ms = min(ends_ms[change.names[0]], field_ends_ms.get(change.end, math.inf))
+                deleted_ms = max(deleted_ms, end_ms if replies[place] else 0)
             elif may_have_expired and not _is_overwrite(change.words):
                 wrong.update(change.names)
             ends_ms[change.names[-1]] = _end_after(change.words, min(ends_ms[one] for one in change.names))
             if ends_ms[change.names[-1]] < math.inf:
                 self._volatile.add(change.names[-1])
+        if deleted_ms > unsure_ms and not self._is_due_at_source(deleted_ms):
+            self.written_s = time.monotonic()
         return wrong
+
+    def _is_due_at_source(self, end_ms: float) -> bool:
+        return end_ms < math.inf and end_ms <= (self._source.ask(RedisServer.time_ms) or 0) + CLOCK_MARGIN_MS
+
+    def _field_ends_ms(self, changes: list[_Change]) -> dict[int, float]:
+        """Return when the fields of each HDEL expire, by its offset. The reply to HDEL can count expired fields."""
+        offsets, commands = [], list[Words]()
+        for change in changes:
+            assert change.words
+            command, _ = _command_and_options(change.words)
+            if command not in DELETES:
+                return {}  # the batch has a write in any case
+            (database, key), fields = change.names[0], change.words[2:]
+            if command == b"hdel" and self._fits(change.words):
+                offsets.append(change.end)
+                commands += (b"SELECT", database), (b"HPTTL", key, b"FIELDS", len(fields), *fields)
+        asked_ms, replies = self._loader.now_ms(), self._target.ask(commands)[1::2] if commands else []
+        pairs = zip(offsets, replies, strict=True)  # a datastore without expiring fields answers with an error
+        return {at: max(_end_ms(one, asked_ms) for one in ttls) for at, ttls in pairs if isinstance(ttls, list)}
+
+    def _fits(self, words: Words) -> bool:
+        return all(len(word) <= self._target.largest_bytes for word in words if isinstance(word, bytes))
 
     def _copy(self, names: Iterable[Name]) -> None:
         """Copy keys by value. A transaction of Redis Cluster can read only keys of one slot."""

@@ -80,6 +80,10 @@ class Source:
             return self.ask(lambda server: server.counted_sizes(NODE_DATABASES if database is None else [database]))
         return {number: size for number, size in self.ask(RedisServer.sizes).items() if database in (None, number)}
 
+    def write_counts(self) -> dict[bytes, bytes] | None:
+        """Return None unless the counts cover every write. A node counts only the writes of its own datastore."""
+        return None if self._is_node else self.ask(RedisServer.write_counts)
+
     def owns(self, key: bytes) -> bool:
         return not is_reserved(key) and (not self.slots or bool(self._owned[slot_of(key)]))
 

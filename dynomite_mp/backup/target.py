@@ -73,7 +73,7 @@ class Target(ABC):
         self.cluster = cluster
         self.databases: int = cluster.settings["databases"]
         self.tally = Tally()
-        self._consistency, self._progress = consistency, progress
+        self.consistency, self._progress = consistency, progress
         reports = [one for one in cluster.reports(cluster.neighbours()).values() if isinstance(one, dict)]
         self.largest_bytes: int = min(one["max_value_bytes"] for one in (cluster.settings, *reports))
         """Of an argument. Any node of the datacenter may get the writes."""
@@ -284,7 +284,7 @@ class RedisTarget(Target):
         self.datastore_ids = found
 
     def _greet(self, connection: Connection) -> None:
-        connection.call("dyno_config:conn_consistency", self._consistency)
+        connection.call("dyno_config:conn_consistency", self.consistency)
         self._server = RedisServer(connection)
         if not self.datastore_ids:
             self._check_client_port()
@@ -391,7 +391,7 @@ class RedisTarget(Target):
         """At a quorum level, a partitioned node refuses to list its keys."""
         is_wanted = KeysIn(self.cluster.settings["hash"], self._hash_tag, [(first, last) for first, last in ranges])
         with self.cluster.open_client(member) as connection:
-            connection.call("dyno_config:conn_consistency", self._consistency)
+            connection.call("dyno_config:conn_consistency", self.consistency)
             yield from filter(is_wanted, RedisServer(connection).keys(0, pattern))
 
     def _page(self, database: int, cursor: bytes, pattern: bytes | None) -> tuple[bytes, list[bytes]]:

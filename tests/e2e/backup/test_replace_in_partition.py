@@ -1,0 +1,30 @@
+"""At DC_ONE, `--replace` does not take a partitioned node's keys for those of the cluster."""
+
+import json
+
+from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.transfers import at, fails, succeeds
+
+
+def reached(node):
+    return sum(bool(row["report"]) for row in json.loads(rest(node, "/health/cluster"))["nodes"])
+
+
+def test_a_partitioned_node_is_refused_while_another_rack_is_in_sync(tmp_path):
+    with running_cluster(LAYOUTS["1x3"], peer_silence_ms=5000) as cluster:
+        cluster.wait_leading()
+        *majority, isolated = lead_first(cluster.nodes)
+        assert isolated.call("SET", "old", 1) == b"OK"
+        cluster.wait_equal()
+        succeeds("backup", "create", tmp_path, *at(isolated))
+        for node in majority:
+            rest(node, f"/peer/down/{isolated.host}")
+            rest(isolated, f"/peer/down/{node.host}")
+        wait_for(lambda: reached(isolated) == 1, 30)
+        restore = "restore", tmp_path, "--replace", "--consistency", "dc_one"
+        assert "which is in sync" in fails(*restore, *at(isolated))
+        succeeds(*restore, *at(majority[0]))
+        for node in majority:
+            node.stop()
+        assert "cannot delete the keys" in str(succeeds(*restore, *at(isolated))["notes"])
