@@ -23,6 +23,8 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry
 SCAN_KEYS: Final = 1000
 FETCH_BYTES: Final = 2 << 20
 OLDEST_RDB_VERSION: Final = 9
+STREAMS_WITH_COUNTERS: Final = (19, 21)  # RDB types whose portable form lacks only when a consumer was last active
+NEWER_STREAMS: Final = {26: (8, 6), 27: (8, 8)}  # RDB types, and the first Redis that loads each
 CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
 ITEM_KEY_BYTES: Final = 250
 FLUSHES: Final = frozenset({b"flushall", b"flushdb", b"swapdb"})
@@ -89,6 +91,15 @@ class RedisServer:
     def info(self, section: str) -> dict[str, str]:
         (text,) = self.ask([("INFO", section)])
         return dict(re.findall(r"^([^#:\r\n]+):([^\r\n]*)", text.decode(errors="replace"), re.MULTILINE))
+
+    def portable_stream_types(self) -> set[int]:
+        """Return the RDB types of the streams that lose least if this server gets their portable form."""
+        if not self.has_exact_expiry:
+            return set()
+        (text,) = self.connection.pipeline([("INFO", "server")])
+        found = re.search(rb"redis_version:(\d+)\.(\d+)", text) if isinstance(text, bytes) else None
+        unknown = (kind for kind, since in NEWER_STREAMS.items() if found and (int(found[1]), int(found[2])) < since)
+        return {*STREAMS_WITH_COUNTERS, *unknown}
 
     def run_ids(self) -> set[str]:
         """Return the ids of this server and of its primary's stream, or nothing if INFO is refused."""

@@ -35,7 +35,6 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry
 
 PATIENCE_S: Final = 60.0
 RETRY_S: Final = 0.2
-STREAMS_WITH_COUNTERS: Final = (19, 21)  # RDB types whose portable form lacks only when a consumer was last active
 BACKLOG_BYTES: Final = 256 << 20
 BACKLOG_CHECK_S: Final = 2.0
 NATIVE, PORTABLE, PLAIN, COMMANDS = range(4)  # the forms of a value, in the order in which they are tried
@@ -288,6 +287,7 @@ class RedisTarget(Target):
         self._server = RedisServer(connection)
         if not self.datastore_ids:
             self._check_client_port()
+        self._portable_types = self._server.portable_stream_types()
         self.expiry_tolerance_ms = 0 if self._server.has_exact_expiry else 1000
 
     def _encode(self, entry: RdbEntry, form: int) -> _Write:
@@ -298,7 +298,7 @@ class RedisTarget(Target):
             return _Write(entry, COMMANDS, [request_of((b"UNLINK", key))])
         if dump[0] in self._first_forms and version_of(dump) == self._first_forms[dump[0]][0]:
             form = max(form, self._first_forms[dump[0]][1])
-        if dump[0] in STREAMS_WITH_COUNTERS and self._server.has_exact_expiry:
+        if dump[0] in self._portable_types:
             form = max(form, PORTABLE)  # a node that converts a refused version drops the counters without an error
         payload = dump if form == NATIVE and not (dump[0] and has_ambiguous_element(dump)) else None
         while payload is None and (form := max(form, PORTABLE)) < COMMANDS:

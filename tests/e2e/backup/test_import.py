@@ -77,6 +77,7 @@ def test_a_file_of_any_server_is_imported(binary, empty, tmp_path):
             kit.run(link, [("HPERSIST", f"timed:{name}", "FIELDS", 2, "f0", "f2") for name in ("few", "many")])
         dropping = [] if has_field_expiries else ["--drop-field-expiries"]
         succeeds("import", tmp_path / "dump.rdb.gz", "--verify", *dropping, *at(empty))
+        succeeds("import", tmp_path / "dump.rdb.gz", "--replace", "--verify", *dropping, *at(empty))  # nodes convert it
         assert_equal(link, empty, [0])
 
 
