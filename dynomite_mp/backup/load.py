@@ -24,7 +24,7 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.manifest import FILE_NAME, MANIFEST
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
-from dynomite_mp.backup.rehearsal import Rehearsal, check_listing
+from dynomite_mp.backup.rehearsal import Rehearsal, check_empty_listing, check_listing
 from dynomite_mp.backup.sample import Sample, most_lasting
 from dynomite_mp.backup.servers import fetched
 from dynomite_mp.backup.target import Tally, Target, without_expired
@@ -188,11 +188,15 @@ class Loader:
         return next(((one, key) for one in databases for key in self.target.keys(one, self.options.pattern)), None)
 
     def refuse_keys(self, found: tuple[int, bytes] | None) -> None:
-        if found and not (self.options.replaces or self.options.merges):
+        """Without --replace or --merge, refuse a cluster that has, or may have, a selected key."""
+        if self.options.replaces or self.options.merges:
+            return
+        if found:
             raise BackupError(
                 f"the cluster already has keys, such as {repr(found[1][:100])[1:]} in database {found[0]}",
                 "give --replace to delete them first, or --merge to overwrite only those with the same names",
             )
+        check_empty_listing(self.target)
 
     def check_databases(self, used: Iterable[int]) -> None:
         if missing := [number for number in self.options.databases(used) if number >= self.target.databases]:
@@ -289,8 +293,8 @@ class Loader:
             Rehearsal(self.target, verifies=False)  # tests the quorum of every shard
 
     def check_cluster(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
-        if found := self.first_key():
-            self.refuse_keys(found)  # clients may have begun to write while the source was read
+        self.refuse_keys(found := self.first_key())  # clients may have begun to write while the source was read
+        if found:
             self._check_and_confirm(batches, libraries)
 
     def prepare_cluster(self, checkpoint: Checkpoint) -> None:

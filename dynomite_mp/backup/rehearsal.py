@@ -64,6 +64,20 @@ def check_listing(target: Target, progress: Progress) -> None:
         progress.note(risk)
 
 
+def check_empty_listing(target: Target) -> None:
+    """Check that an empty listing shows an empty cluster, because a transfer would overwrite the unlisted keys."""
+    cluster = target.cluster
+    why = cluster.remote_doubt()
+    lists_by_quorum = target.consistency != "DC_ONE" and not cluster.is_memcached
+    if not (why or lists_by_quorum) and len(cluster.members) > 1:
+        why = cluster.doubt(cluster.contact)
+    if why:
+        raise BackupError(
+            f"the cluster may have keys that {cluster.contact.address} cannot list: {why}",
+            "name a node that is in sync, or give --merge to overwrite any keys with the same names",
+        )
+
+
 class Rehearsal:
     """Raises BackupError if the whole transfer would fail. `tally` counts the keys that would be written, or not."""
 

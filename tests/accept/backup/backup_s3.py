@@ -118,6 +118,7 @@ def memcached_round_trip(work_dir: Path, findings: Findings) -> None:
             result = command.result()
         findings.check(result["ok"] and result["keys"] == ITEMS, f"backup with a killed node: {result}")
     with running_cluster(TARGET, data_store="memcache", **quorum) as cluster:
+        cluster.wait_leading()
         result = succeeds("restore", location, "--verify", "--work-dir", work_dir, *at(cluster.nodes[0]))
         differing = sum(one != other for one, other in zip(items_of(cluster.nodes[-1].host), expected, strict=True))
         findings.check(not differing, f"memcached: {result['written']:,} items restored, {differing} differ")

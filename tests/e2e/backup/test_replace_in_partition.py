@@ -1,6 +1,8 @@
-"""At DC_ONE, `--replace` does not take a partitioned node's keys for those of the cluster."""
+"""A restore does not take a partitioned node's keys for those of the cluster."""
 
 import json
+
+import pytest
 
 from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
 from tests.kit.nodes import wait_for
@@ -28,3 +30,24 @@ def test_a_partitioned_node_is_refused_while_another_rack_is_in_sync(tmp_path):
         for node in majority:
             node.stop()
         assert "cannot delete the keys" in str(succeeds(*restore, *at(isolated))["notes"])
+
+
+@pytest.mark.parametrize(
+    ("layout", "data_store", "level"),
+    [
+        (LAYOUTS["1x2"], "redis", "DC_ONE"),
+        (LAYOUTS["1x2"], "memcache", "DC_QUORUM"),
+        ({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, "redis", "DC_QUORUM"),
+    ],
+)
+def test_an_empty_node_does_not_show_that_unreachable_nodes_are_empty(tmp_path, layout, data_store, level):
+    with running_cluster(layout, data_store=data_store, peer_silence_ms=5000) as cluster:
+        cluster.wait_leading()
+        near, far = cluster.nodes
+        succeeds("backup", "create", tmp_path, *at(near))
+        restore = "restore", tmp_path, "--consistency", level, *at(near)
+        succeeds(*restore)
+        far.stop()
+        for extra in (("--dry-run",), ()):
+            assert "may have keys" in fails(*restore, *extra)
+        succeeds(*restore, "--merge")
