@@ -6,6 +6,7 @@ Redis 8.8 are not decoded. They can only be copied to a server that knows them.
 Every function raises StoreError for a damaged payload.
 """
 
+import heapq
 import math
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -350,7 +351,7 @@ def as_commands(
     if kind == "opaque":
         return None
     if kind == "stream":
-        return list(_stream_commands(key, content, has_counters and bool(content.counters)))
+        return list(_stream_commands(key, content, has_counters))
     if kind == "string":
         return [(b"APPEND", key, content[at : at + part_bytes]) for at in range(0, len(content) or 1, part_bytes)]
     if kind == "zset":
@@ -375,23 +376,36 @@ def _parts(rows: Iterable[tuple[bytes, ...]]) -> Iterator[list[bytes]]:
 
 
 def _stream_commands(key: bytes, stream: Stream, has_counters: bool) -> Iterator[Words]:
-    """XCLAIM cannot create a pending entry whose message was deleted, so those are left out."""
-    if not stream.length:  # only XGROUP CREATE makes a stream without an entry
+    """XCLAIM needs an entry that exists. So a deleted entry that is still pending is added, and deleted again."""
+    entries = dict(stream.entries())
+    deleted = sorted({one for group in stream.groups for one in group.pending} - entries.keys())
+    if not entries:  # only XGROUP CREATE makes a stream without an entry
         yield b"XGROUP", b"CREATE", key, RELEASED, b"0", b"MKSTREAM"
         yield b"XGROUP", b"DESTROY", key, RELEASED
-    for entry_id, fields in stream.entries():
-        yield b"XADD", key, b"%d-%d" % entry_id, *fields
+    for entry_id in heapq.merge(entries, deleted):
+        yield b"XADD", key, b"%d-%d" % entry_id, *entries.get(entry_id, (b"", b""))
+    for group in stream.groups:
+        yield from _group_commands(key, group)
+    if deleted:
+        first = next(iter(entries), deleted[-1])
+        for part in _parts((b"%d-%d" % one,) for one in deleted if one > first):
+            yield b"XDEL", key, *part
+        yield b"XTRIM", key, b"MAXLEN", len(entries)  # unlike XDEL, it does not change `max-deleted-entry-id`
     yield b"XSETID", key, b"%d-%d" % stream.last_id
-    if has_counters:  # Redis 6 has none
-        *_, deleted_ms, deleted_sequence, added = stream.counters
+    if has_counters and (stream.counters or deleted):  # Redis 6 has none
+        *_, deleted_ms, deleted_sequence, added = stream.counters or (0, 0, stream.length)
         counters = b"ENTRIESADDED", added, b"MAXDELETEDID", b"%d-%d" % (deleted_ms, deleted_sequence)
         yield b"XSETID", key, b"%d-%d" % stream.last_id, *counters
-    for group in stream.groups:
-        read = (b"ENTRIESREAD", group.entries_read) if has_counters and group.entries_read != UNKNOWN_COUNT else ()
-        yield b"XGROUP", b"CREATE", key, group.name, b"%d-%d" % group.last_id, *read
-        for name, _, ids in group.consumers:
-            yield b"XGROUP", b"CREATECONSUMER", key, group.name, name
-            for entry_id in ids:
-                delivered_ms, count = group.pending[entry_id]
-                options = b"TIME", delivered_ms, b"RETRYCOUNT", count, b"FORCE", b"JUSTID"
-                yield b"XCLAIM", key, group.name, name, 0, b"%d-%d" % entry_id, *options
+        for group in stream.groups:  # after XSETID, because newer servers limit this counter to `entries-added`
+            if stream.counters and group.entries_read != UNKNOWN_COUNT:
+                yield b"XGROUP", b"SETID", key, group.name, b"%d-%d" % group.last_id, b"ENTRIESREAD", group.entries_read
+
+
+def _group_commands(key: bytes, group: Group) -> Iterator[Words]:
+    yield b"XGROUP", b"CREATE", key, group.name, b"%d-%d" % group.last_id
+    for name, _, ids in group.consumers:
+        yield b"XGROUP", b"CREATECONSUMER", key, group.name, name
+        for entry_id in ids:
+            delivered_ms, count = group.pending[entry_id]
+            options = b"TIME", delivered_ms, b"RETRYCOUNT", count, b"FORCE", b"JUSTID"
+            yield b"XCLAIM", key, group.name, name, 0, b"%d-%d" % entry_id, *options

@@ -285,6 +285,9 @@ def command_line(
     }
     if binary.name == "valkey" or binary.version >= (6, 2, 0):
         settings["proc-title-template"] = title_template(f"{title} ({binary.label})")
+    if binary.name == "redis" and binary.version >= (8, 0, 0):
+        # RESTORE must refuse an older server's listpack that this one would misread. The node then sends the elements.
+        settings["sanitize-dump-payload"] = "clients"
     return [binary.path, *(word for key, value in settings.items() for word in (f"--{key}", value))]
 
 

@@ -85,9 +85,8 @@ def _stream(key: bytes, stream: dict[bytes, Any]) -> Iterator[tuple[Any, ...]]:
     for entry_id in sorted((*entries, *gone), key=_order):
         yield b"XADD", key, entry_id, *entries.get(entry_id, (b"", b""))
     for group in groups:
-        name, read = group[b"name"], group.get(b"entries-read")
-        counter = () if read is None else (b"ENTRIESREAD", read)
-        yield b"XGROUP", b"CREATE", key, name, group[b"last-delivered-id"], *counter
+        name = group[b"name"]
+        yield b"XGROUP", b"CREATE", key, name, group[b"last-delivered-id"]
         for consumer in map(_named, group[b"consumers"]):
             yield b"XGROUP", b"CREATECONSUMER", key, name, consumer[b"name"]
         for entry_id, owner, time_ms, count in group[b"pending"]:
@@ -100,3 +99,6 @@ def _stream(key: bytes, stream: dict[bytes, Any]) -> Iterator[tuple[Any, ...]]:
     if b"entries-added" in stream:
         counters = b"ENTRIESADDED", stream[b"entries-added"], b"MAXDELETEDID", stream[b"max-deleted-entry-id"]
     yield b"XSETID", key, stream[b"last-generated-id"], *counters
+    for group in groups:  # after XSETID, because newer servers limit this counter to `entries-added`
+        if (read := group.get(b"entries-read")) is not None:
+            yield b"XGROUP", b"SETID", key, group[b"name"], group[b"last-delivered-id"], b"ENTRIESREAD", read

@@ -333,14 +333,15 @@ class RedisStore:
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. A stream or a hash with expiring fields is restored from the oldest form that
-        it has, unless that is too large."""
+        it has, unless that is too large. A stream also needs commands if it has no form that all servers read."""
 
         def ask(commands: Sequence[bytes]) -> Job[list[bytes]]:
             return self._transactions.one_by_one([(database, command) for command in commands], 2)
 
         plain = None if is_error(dump) else plain_value(text_of(dump), keeps_counters=True)
         is_special = not (plain or is_error(dump))
-        if is_special or kind not in elements.TYPES:
+        needs_commands = is_special and kind == elements.STREAM
+        if (is_special or kind not in elements.TYPES) and not needs_commands:
             if is_error(dump):
                 return [_failing(UNREADABLE % dump[1:-2])]
             payload = plain or text_of(dump)
