@@ -25,6 +25,7 @@ from dynomite_mp.compat.fanout.stale_reads import CatchUp
 from dynomite_mp.compat.switch import Facts, Gate, Phase, Release, Report, Switch, by_rank, obstacle, with_log
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError, ProtocolError
+from dynomite_mp.ipc.bulletin import STUCK_SWITCH
 from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, about_mode, answer_of, call_answered
@@ -218,7 +219,8 @@ class ReplicationMode:
             self._has_started.set()
             os.kill(os.getpid(), signal.SIGTERM)
             await self._loop.create_future()
-        self._say("" if switch.has_log or switch.is_starting else self._why_not(obstacle(peers, facts)))
+        why = self._why_not(obstacle(peers, facts)) + (STUCK_SWITCH if switch.gate(now_s) is Gate.REFUSED else "")
+        self._say("" if switch.has_log or switch.is_starting else why)
         self._apply(switch, links)
         if not switch.is_starting:
             self._has_started.set()

@@ -228,6 +228,7 @@ class Bulletin:
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert
+STUCK_SWITCH: Final = "; it refuses writes in the middle of the switch to the log"  # ends the reason for fan-out
 LOG_ROWS: Final[dict[str, Any]] = {
     "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,
     "replicas": ReplicaRow,

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import Consistency, NodeState
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.ipc.bulletin import RepairRow
+from dynomite_mp.ipc.bulletin import STUCK_SWITCH, RepairRow
 from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import health
@@ -339,7 +339,9 @@ class RestService:
         return done if is_dry_run else await self._set("recover", json.dumps([verb, names]), done)
 
     async def force_election(self, words: Words) -> Answer:
-        if not self._source.figures().cluster.replicas:
+        """Under fan-out, only a stuck switch may be forced. Before the switch, an absent node may be pinned."""
+        cluster = self._source.figures().cluster
+        if not (cluster.replicas or any(why.endswith(STUCK_SWITCH) for why in cluster.fanout)):
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
         return await self._set("election", "force")
 
