@@ -56,6 +56,8 @@ class ItemConflicts:
         kind, _, _, command, increment, _ = write
         if kind == CREATE or words_in(command)[0] in MARKS:
             return ""
+        if is_miss(write):  # it deletes an item that its side has seen, so their order matters
+            return "miss"
         if not increment:
             return "item"
         words = words_in(increment)  # a decrement stops at zero, so its order matters

@@ -128,3 +128,19 @@ def test_a_write_that_finds_no_item_deletes_it_in_the_other_datacenter(cluster, 
         assert at_store(cluster.leader_of(b"k", datacenter="dc1"), b"delete k") == b"DELETED\r\n"
         assert client.call(text).startswith(b"NOT_")
         wait_everywhere(cluster, b"mg k v", b"EN\r\n".__eq__)
+
+
+def test_a_write_that_finds_no_item_deletes_it_in_the_datacenter_that_has_just_stored_it():
+    """A third datacenter is down, so the sets stay in the window of recent writes."""
+    layout = {name: {"r1": "o"} for name in ("dc1", "dc2", "dc3")}
+    with running_cluster(layout, data_store="memcache", peer_silence_ms=5000, timeout=30_000) as cluster:
+        cluster.wait_leading()
+        evicting, storing, down = cluster.nodes
+        with Text(evicting.host) as one, Text(storing.host) as other:
+            store_everywhere(cluster, one, b"first")
+            store_everywhere(cluster, other, b"second")
+            down.stop()
+            assert other.set(b"k", b"5") == b"STORED\r\n"
+            wait_for(lambda: at_store(evicting, b"delete k") == b"DELETED\r\n", 30, "the item in dc1")
+            assert one.call(b"incr k 1") == b"NOT_FOUND\r\n"
+            wait_for(lambda: at_store(storing, b"mg k") == b"EN\r\n", 20, "the deletion in dc2")
