@@ -19,6 +19,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.compat.fanout.io.path import FanoutPath
 from dynomite_mp.compat.fanout.recent_writes import RecentWrites
+from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -77,6 +78,11 @@ class CatchUp:
         if self._fanout.stamps.recent is not None:
             self._set_complete(False)
             self.check()
+
+    def on_state_change(self, before: NodeState, now: NodeState) -> None:
+        """Hints may be waiting for a node that returns from standby."""
+        if now is NodeState.NORMAL and before is not NodeState.NORMAL:
+            self.doubt()
 
     def check(self) -> None:
         """Find out whether writes are missing."""

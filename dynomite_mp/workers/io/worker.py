@@ -1,8 +1,7 @@
 """The io worker: accepts clients, keeps the datastore connected, and runs the turns of the data path.
 
-This module owns the uvloop callbacks (the epoll set and the 10 ms timer). It opens the listeners, connects and
-reconnects to the datastore, applies settings and drains the worker. Requests pass through `path/request_path`, never
-through this file.
+This module owns the uvloop callbacks (the epoll set and the 10 ms timer). It opens the listeners, applies settings and
+drains the worker. Requests pass through `path/request_path`, never through this file.
 
     uvloop --readable(epoll set)--> path.turn        doorbell --> drain_ring --> path.turn (other shards' ring buffers)
            --10 ms while in flight-> path.tick       1 s --> tick: gauges, idle buffers
@@ -356,6 +355,7 @@ class IoWorker(Worker):
         self._path.targets.set_node_state(state)
         self._path.questions.state = answer_of(b"%d" % state)
         self._log.set_state(state)
+        self._mode.catch_up.on_state_change(self._watch.state, state)
         self._watch.state = state
 
     def on_topology(self, topology_version: int, blob: bytes) -> None:

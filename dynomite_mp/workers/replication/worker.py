@@ -20,7 +20,7 @@ from dynomite_mp.compat import stored_phase
 from dynomite_mp.compat.fanout.process import FanoutProcess
 from dynomite_mp.compat.netflix.node_key import node_key
 from dynomite_mp.compat.switch import Phase
-from dynomite_mp.enums import Role
+from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
 from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.slab import Slab
@@ -73,6 +73,7 @@ class ReplicationWorker(Worker):
         self._topology = self._views.view.topology
         self._fanout: FanoutProcess | None = None
         self._orders: dict[str, str] = {}  # the operator's, for a FanoutProcess that starts later
+        self._node_state = NodeState.NORMAL  # as the operator has set it
         self._has_log = True  # as the io worker has last said
         self._is_in_sync = False  # the replicas of the replication log, as the io worker says
         self._reloads: dict[int, asyncio.Future[Sequence[bytes]]] = {}
@@ -84,7 +85,7 @@ class ReplicationWorker(Worker):
     @property
     def _is_out_of_sync(self) -> bool:
         if self._fanout is not None:
-            return self._fanout.is_catching_up
+            return self._fanout.is_catching_up or self._node_state is not NodeState.NORMAL
         return bool(self._cluster_scan.positions) and not self._is_in_sync
 
     def _is_whole(self, identity: bytes) -> bool:
@@ -190,6 +191,8 @@ class ReplicationWorker(Worker):
         super().on_control_set(setting)
         if setting[0].startswith(PEER_SETTING):
             self._orders[setting[0]] = str(setting[1])
+        elif setting[0] == "node_state":
+            self._node_state = NodeState[str(setting[1]).upper()]
         if self._fanout is not None:
             self._fanout.take_order(setting[0], str(setting[1]))
         self.repairs.take_order(setting[0], str(setting[1]))
