@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from dynomite_mp.backup.connection import Connection, Unavailable, is_error, open_socket
-from dynomite_mp.backup.currency import doubt_in, remote_doubt_in
+from dynomite_mp.backup.currency import awaited_datacenter, doubt_in, remote_doubt_in
 from dynomite_mp.backup.identity import Identity, check_configured
 from dynomite_mp.config.credentials import trusting
 from dynomite_mp.config.values import Address
@@ -225,6 +225,13 @@ class Cluster:
         if len(self.neighbours()) == len(self.members):
             return ""
         return remote_doubt_in(admin_document(self._access, self._admin(self.contact), "GET", "/health/cluster"))
+
+    def awaited_datacenter(self, age_ms: float) -> str:
+        """Return a datacenter from which the contact node's still expects a write older than `age_ms`, or ""."""
+        if len(self.neighbours()) == len(self.members):
+            return ""
+        health = admin_document(self._access, self._admin(self.contact), "GET", "/health/cluster")
+        return awaited_datacenter(health, age_ms)
 
     def record_progress(self, done: int, total: int) -> None:
         admin_document(self._access, self._admin(self.contact), "POST", f"/backup/progress/{done}/{total}")

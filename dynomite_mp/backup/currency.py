@@ -41,17 +41,34 @@ def doubt_in(health: Mapping[str, Any]) -> str:
             return f"shard {shard['name']} is changing its leader"
     for name in sorted({row["datacenter"] for row in nodes.values()} - {own["datacenter"]}):
         remote = [row for row in nodes.values() if row["datacenter"] == name]
-        lags = (lag for row in remote if row["report"] for lag in row["report"]["lags"])
-        if any(lag["name"] == own["datacenter"] and lag["oldest_ms"] > REMOTE_LAG_MS for lag in lags):
-            return f"its datacenter is more than {REMOTE_LAG_MS // 1000} s behind {name}"
         if all(row["health"] == "unreachable" for row in remote):
             return f"it reaches no node of the datacenter {name}"
     return remote_doubt_in(health)
 
 
+def _own_datacenter(health: Mapping[str, Any]) -> str:
+    return next(str(row["datacenter"]) for row in health["nodes"] if row["address"] == health["asked"])
+
+
+def _largest_lag(health: Mapping[str, Any]) -> tuple[int, str]:
+    """Return the age in ms of the oldest write that is queued for the asked node's datacenter, and its origin."""
+    own = _own_datacenter(health)
+    remote = (row for row in health["nodes"] if row["report"] and row["datacenter"] != own)
+    lags = ((lag, row["datacenter"]) for row in remote for lag in row["report"]["lags"])
+    return max(((lag["oldest_ms"], sender) for lag, sender in lags if lag["name"] == own), default=(0, ""))
+
+
+def awaited_datacenter(health: Mapping[str, Any], age_ms: float) -> str:
+    """Return a datacenter that has yet to deliver a write older than `age_ms`, or "" if there is no reason to wait."""
+    lag_ms, sender = _largest_lag(health)
+    return sender if lag_ms > age_ms and not remote_doubt_in(health) else ""
+
+
 def remote_doubt_in(health: Mapping[str, Any]) -> str:
     """Return why another datacenter may hold writes that it cannot send, or "". A stopped node may hold some too."""
-    own = next(row["datacenter"] for row in health["nodes"] if row["address"] == health["asked"])
+    own, (lag_ms, sender) = _own_datacenter(health), _largest_lag(health)
+    if lag_ms > REMOTE_LAG_MS:
+        return f"its datacenter is more than {REMOTE_LAG_MS // 1000} s behind {sender}"
     for dc in (dc for dc in health["datacenters"] if dc["name"] != own):
         for shard in dc["shards"]:
             if all(row["role"] == "unreachable" for row in shard["replicas"]):

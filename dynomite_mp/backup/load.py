@@ -24,7 +24,7 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.manifest import FILE_NAME, MANIFEST
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
-from dynomite_mp.backup.rehearsal import Rehearsal, check_empty_listing, check_listing
+from dynomite_mp.backup.rehearsal import Rehearsal, await_datacenters, check_empty_listing, check_listing
 from dynomite_mp.backup.sample import Sample, most_lasting
 from dynomite_mp.backup.servers import fetched
 from dynomite_mp.backup.target import Tally, Target, without_expired
@@ -139,6 +139,8 @@ class Loader:
         self._evictions = target.cluster.evictions() if options.writes else {}
 
     def _check_listing(self) -> None:
+        if not self.options.merges and (self.options.writes or not self.options.verifies):
+            await_datacenters(self.target, self.progress)
         if self.options.replaces:
             check_listing(self.target, self.progress)
 

@@ -14,6 +14,7 @@ requests that change no key:
 
 import itertools
 import secrets
+import time
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -34,6 +35,7 @@ TRIED_NAMES: Final = 100_000  # a prefix with a whole hash tag never reaches a s
 KEY_OVERHEAD_BYTES: Final = 16  # less than any server needs, so that no transfer that fits is refused
 LARGE_BYTES: Final = 1 << 16
 MIB: Final = 1 << 20
+POLL_S: Final = 0.2
 OTHER_USER: Final = "name another user with --user and --password-file"
 
 
@@ -46,13 +48,21 @@ def _owners(members: Sequence[Member], tokens: Sequence[int]) -> list[tuple[Memb
     return [tuple(rack[ring.owner(token)] for rack, ring in rings) for token in tokens]
 
 
+def await_datacenters(target: Target, progress: Progress) -> None:
+    """Wait until the target can list the writes that other datacenters have queued so far."""
+    begun_s = time.monotonic()
+    while name := target.cluster.awaited_datacenter((time.monotonic() - begun_s) * 1000):
+        progress.note(f"waiting for the writes of the datacenter {name}")
+        time.sleep(POLL_S)
+
+
 def check_listing(target: Target, progress: Progress) -> None:
     """Check that the target lists all keys of the cluster, because --replace deletes only the listed ones."""
     cluster = target.cluster
     if why := cluster.remote_doubt():
         raise BackupError(
-            f"{why}, so --replace would leave the keys that only that datacenter has",
-            "start its nodes, or remove them with `topology apply --lost`, or use FLUSHALL in place of --replace",
+            f"{cluster.contact.address}: {why}, so --replace would leave the keys that only that datacenter has",
+            "start or reconnect its nodes, or remove them with `topology apply --lost`, or use FLUSHALL instead",
         )
     if cluster.is_memcached or target.consistency != "DC_ONE":
         return  # the listing itself uses only current replicas
