@@ -159,6 +159,10 @@ class Datastore(Protocol):
         """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""
 
     @property
+    def creates_only_if_absent(self) -> bool:
+        """Whether the command of a CREATE leaves an existing key alone."""
+
+    @property
     def counts_by_node_clock(self) -> bool:
         """Whether it is given deadlines as seconds from now. Those stay wrong after the node's clock is corrected."""
 

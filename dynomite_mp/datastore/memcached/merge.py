@@ -6,6 +6,8 @@
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
     miss                   deletes the item, unless the leader's side has written it too
 
+Once a merged write has replaced the item, the writes that it has replaced conflict with no later one.
+
 docs/memcached.md states the rules for users.
 """
 
@@ -24,7 +26,7 @@ class ItemConflicts:
 
     def __init__(self) -> None:
         self._last = self._replaced = self._expiry_set = NEVER
-        self._is_added = self._is_deleted = False
+        self._is_written = self._is_added = self._is_deleted = False
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
@@ -33,10 +35,9 @@ class ItemConflicts:
             return
         name = words_in(command)[0]
         if is_merged:
-            if name not in MARKS and not increment:
-                self._is_added, self._is_deleted = False, name == b"mc:delete"
+            self.outdate(timestamp, write)
             return
-        self._last = max(self._last, timestamp)
+        self._last, self._is_written = max(self._last, timestamp), True
         if name in MARKS:
             self._expiry_set = max(self._expiry_set, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
@@ -47,7 +48,12 @@ class ItemConflicts:
             self._replaced = self._replaced if self._is_added else max(self._replaced, timestamp)
 
     def outdate(self, timestamp: int, write: Write) -> None:
-        """These rules repeat no write that is earlier than the one they merge, so there is nothing to forget."""
+        _, _, _, command, increment, _ = write
+        if not self._is_written or timestamp < self._replaced or increment or is_miss(write):
+            return
+        if words_in(command)[0] not in MARKS:
+            self._is_added = self._is_deleted = False
+            self._is_written = bool(self._changes) and self._last > timestamp  # those are replayed
 
     def kind(self, write: Write) -> str:
         return "item"
@@ -72,7 +78,7 @@ class ItemConflicts:
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         kind, database, keys, command, increment, _ = write
-        if kind == EXPECT or (is_miss(write) and self._last != NEVER):
+        if kind == EXPECT or (is_miss(write) and self._is_written):
             return []
         if kind in (REPLAY, RESTATE) or self._replaced > timestamp or (kind == CREATE and self._is_added):
             return []
@@ -82,4 +88,5 @@ class ItemConflicts:
             return [] if is_outdated or self._is_deleted else [write]
         if increment:
             return [] if self._is_deleted else [(MODIFY, database, keys, increment, b"", 0)]
+        self.outdate(timestamp, write)  # the next write may be merged before the log has this one
         return [write, *(change for when, change in self._changes if when > timestamp)]

@@ -54,6 +54,10 @@ class MemcacheStore:
         return True
 
     @property
+    def creates_only_if_absent(self) -> bool:
+        return False
+
+    @property
     def counts_by_node_clock(self) -> bool:
         return True
 

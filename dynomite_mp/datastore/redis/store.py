@@ -82,6 +82,10 @@ class RedisStore:
         self._transactions.has_successor = has_successor
 
     @property
+    def creates_only_if_absent(self) -> bool:
+        return True
+
+    @property
     def counts_by_node_clock(self) -> bool:
         return False
 

@@ -211,7 +211,7 @@ class Merge:
                 self._is_unshared[key] = False
             elif key not in present:
                 self._is_unshared.setdefault(key, True)
-            if self._is_unshared.get(key) and write[KIND] == CREATE:
+            if self._is_unshared.get(key) and write[KIND] == CREATE and self._copy.datastore.creates_only_if_absent:
                 return self._copy.datastore.conflicts()
         return self._conflicts_of(key)
 

@@ -1,12 +1,13 @@
 """memcached in two datacenters, where replicas evict separately and no memcached knows the nodes' time."""
 
 import contextlib
+import itertools
 import shutil
 import time
 
 import pytest
 
-from tests.kit.cluster import running_cluster
+from tests.kit.cluster import rest, roles, running_cluster
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.memcached_commands import store_of
@@ -144,3 +145,52 @@ def test_a_write_that_finds_no_item_deletes_it_in_the_datacenter_that_has_just_s
             wait_for(lambda: at_store(evicting, b"delete k") == b"DELETED\r\n", 30, "the item in dc1")
             assert one.call(b"incr k 1") == b"NOT_FOUND\r\n"
             wait_for(lambda: at_store(storing, b"mg k") == b"EN\r\n", 20, "the deletion in dc2")
+
+
+@pytest.mark.parametrize(
+    "layout",
+    [{"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}],
+    ids=["racks", "datacenters"],
+)
+def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
+    def store(name, value):
+        return b"%b K 0 0 1\r\n%d" % (name, value)
+
+    evict, delete, incr = b"", b"delete K", b"incr K 1"
+    cases = {  # the side and the command of each step, and the value after the merge
+        b"again": ([(0, delete), (0, store(b"add", 2)), (1, delete), (1, store(b"add", 3))], (b"3",)),
+        b"both": ([(1, delete), (1, store(b"add", 2)), (0, evict), (0, store(b"add", 3))], (b"2", b"3")),
+        b"counted": ([(0, delete), (1, store(b"replace", 2)), (1, incr)], (b"3",)),
+        b"missed": ([(0, incr), (1, store(b"replace", 5)), (1, evict), (1, incr)], (None,)),
+        b"replaced": ([(1, evict), (1, store(b"add", 2)), (0, store(b"replace", 3))], (b"3",)),
+        b"outdated": ([(1, store(b"replace", 5)), (1, evict), (1, incr), (0, evict), (0, store(b"add", 3))], (None,)),
+    }
+    with running_cluster(layout, data_store="memcache", peer_silence_ms=2000, timeout=30_000) as cluster:
+        cluster.wait_leading()
+        leader = cluster.leader_of(b"k", datacenter="dc1")
+        sides = leader, next(node for node in cluster.nodes if node is not leader)
+        links = [pair for pair in itertools.permutations(cluster.nodes, 2) if sides[1] in pair]
+
+        def values(key):
+            replies = (at_store(node, b"mg %b v" % key).split() for node in cluster.nodes)
+            return {words[-1] if words[0] == b"VA" else None for words in replies}
+
+        with Text(sides[0].host) as one, Text(sides[1].host) as other:
+            for key in cases:
+                assert one.set(key, b"1") == b"STORED\r\n"
+            wait_for(lambda: all(values(key) == {b"1"} for key in cases), 30, "the items")
+            for node, peer in links:
+                rest(node, f"/peer/down/{peer.host}")
+            wait_for(lambda: {"isolated", "leader"} & set(roles(sides[1])), 30, "a leader on each side")
+            for key, (steps, _) in cases.items():
+                for side, command in steps:
+                    if command == evict:
+                        at_store(sides[side], b"delete " + key)
+                    else:
+                        (one, other)[side].call(command.replace(b"K", key))
+            assert other.call(b"add last 0 0 1\r\n1") == b"STORED\r\n"
+        for node, peer in links:
+            rest(node, f"/peer/up/{peer.host}")
+        wait_for(lambda: values(b"last") == {b"1"}, 30, "the merge")
+        for key, (_, allowed) in cases.items():
+            wait_for(lambda key=key, allowed=allowed: values(key) in [{one} for one in allowed], 20, key.decode())
