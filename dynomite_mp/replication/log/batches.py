@@ -86,7 +86,7 @@ class Batches:
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
         self._slow = SlowRequests(env)
-        self.execute = self._limit_and_execute if copy.datastore.counts_by_node_clock else self._execute
+        self._counts_by_node_clock = copy.datastore.counts_by_node_clock
 
     def forget_old(self) -> None:
         """To be called about once a second, between two batches."""
@@ -138,12 +138,10 @@ class Batches:
             batch.entry = batch.entry._replace(clock=batch.started_us)
         return batch
 
-    def _limit_and_execute(self) -> Job[Batch]:
-        limit_deadlines(self.waiting, self._env, self._copy.datastore)
-        return (yield from self._execute())
-
-    def _execute(self) -> Job[Batch]:
+    def execute(self) -> Job[Batch]:
         batch = Batch(self._env.wall_us())
+        if self._counts_by_node_clock:
+            limit_deadlines(self.waiting, self._env, self._copy.datastore)
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:
             is_new = asked.request.number > self._copy.origins.get(asked.origin, 0)
