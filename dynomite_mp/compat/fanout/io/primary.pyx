@@ -95,7 +95,7 @@ cdef class Primary:
         cdef int rack = self.owners.table.my_rack if request.is_errand else self.rack_of(request.token)
         cdef int node = NO_OWNER if rack == NO_RACK else self.owners.table.owner(rack, request.token)
         if node == self.owners.table.local_node:
-            if not request.is_write:
+            if not request.is_write or self.path.holds_writes:      # a held write has no effect to send
                 return DOWN
             request.mode = PLAN_AT_PRIMARY
             if request.stamp:
