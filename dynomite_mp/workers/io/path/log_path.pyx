@@ -15,7 +15,7 @@ refused.
 from cpython.ref cimport Py_REFCNT
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp
+from libc.string cimport memcmp, strcmp
 
 from dynomite_mp.replication.log.gathering cimport Gathered, Gathering
 from dynomite_mp.replication.log.outbox_tokens cimport OutboxTokens
@@ -105,6 +105,17 @@ cdef bint changes_route(LogPath log_path, SourceConn source, const CommandRow* r
     return False
 
 
+cdef bint meets_unlogged_read(SourceConn source, uint32_t token, bint has_several) noexcept:
+    """After a failover, the next leader runs memcached's `gets` or `mg` again. It must not find a later write."""
+    cdef Request* one
+    cdef uint64_t at
+    for at in range(source.queue.head, source.unlogged_tail):
+        one = source.queue.items[at & source.queue.mask]
+        if one.state == REQUEST_WAITING and (has_several or one.is_wide or one.fragments != NULL or one.token == token):
+            return True
+    return False
+
+
 cdef class LogPath:
     def __cinit__(self, DataPath path, Owners owners, Answers answers, Targets targets):
         self.path = path
@@ -187,6 +198,9 @@ cdef class LogPath:
         place.has_several |= source.is_script
         cdef bint needs_leader = place.conflict == CONFLICT_LEADER
         cdef bint may_go = source.may_follow(place.token, place.has_several, needs_leader)
+        if source.unlogged_tail > source.queue.head and needs_leader and strcmp(row.name, b"mc:gets") and (
+                meets_unlogged_read(source, place.token, place.has_several or is_split)):
+            return False
         if needs_leader and may_go:
             return not (self.owners.table.has_remote and changes_route(self, source, row, place, p, n))
         if not needs_leader and source.waking_tail > source.queue.head:
@@ -215,6 +229,9 @@ cdef class LogPath:
         source.stream = stream
         if row.access == ACCESS_WRITE:
             source.write_tail = source.queue.tail
+        if self.in_order is None and self.owners.is_logged and not (
+                strcmp(row.name, b"mc:gets") and strcmp(row.name, b"mc:mg.led")):
+            source.unlogged_tail = source.queue.tail
         if row.conflict != CONFLICT_OVERWRITE or (place.flags & WITH_LEVEL) >> LEVEL_SHIFT != LEVEL_ONE:
             source.awaited_tail = source.queue.tail
         source.follow(place.has_several or is_split)

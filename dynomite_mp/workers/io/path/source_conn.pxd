@@ -38,6 +38,7 @@ cdef class SourceConn(Conn):
     cdef int64_t stream             # the shard of all unanswered requests of class lead; -1: they have several
     cdef uint64_t awaited_tail      # one whose reply comes only from the leader
     cdef uint64_t write_tail
+    cdef uint64_t unlogged_tail     # behind the last read that travels as a write, and whose reply is not logged
     cdef uint64_t waking_tail       # a write that may serve a blocked client
     cdef uint64_t reads_done        # no direct read before this position is unanswered
     cdef uint64_t frame_id          # of the request being handled
