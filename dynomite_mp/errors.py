@@ -374,6 +374,11 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: another node has fewer databases, so this flush could delete another application's keys; "
         "give all nodes the same databases:",
     ),
+    (
+        "moved_key_changed",
+        "-ERR dynomite-mp: the key changed while MOVE copied it, so it is in both databases; "
+        "stop its writers, and delete one of the two",
+    ),
 )
 
 

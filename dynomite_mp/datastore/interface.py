@@ -246,8 +246,14 @@ class Datastore(Protocol):
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""
 
+    def updates_in_place(self, write: Write) -> bool:
+        """Whether it combines its first key's string with its other keys, the operands, as PFMERGE does."""
+
+    def linked_keys(self, write: Write, keys: Collection[bytes]) -> list[tuple[bytes, bytes]]:
+        """Pair each of these keys with the key that gets its value from this write, or with each of its operands."""
+
     def for_key(self, write: Write, key: bytes) -> Write:
-        """The same single-key write for another key of its database. Only a datastore that copies keys needs it."""
+        """The same write of one key, for another key. Only a datastore that copies keys needs it."""
 
     def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
         """Turn a client's command that changes a deadline into a write for `merge_late`, which checks its conditions

@@ -96,6 +96,12 @@ class MemcacheStore:
     def copies_key(self, write: Write) -> bool:
         return False
 
+    def updates_in_place(self, write: Write) -> bool:
+        return False
+
+    def linked_keys(self, write: Write, keys: Collection[bytes]) -> list[tuple[bytes, bytes]]:
+        return []
+
     def for_key(self, write: Write, key: bytes) -> Write:
         raise AssertionError("memcached has no command that copies a key")
 

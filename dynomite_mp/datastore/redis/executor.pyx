@@ -30,7 +30,7 @@ from dynomite_mp.protocol.log.slices cimport (
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, DATABASE, DEADLINE, KEYS, KIND, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    CANCELLED, COMMAND, DATABASE, DEADLINE, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
@@ -374,6 +374,8 @@ cdef class RedisExecutor:
             writes = as_writes(without_keys(writes.listed(), set(strays)))
             if plan.reply[0] != c'-':
                 plan.reply = error_line("stray_key", strays[0])
+        if plan.watch and plan.asked[0] == transactions.MOVED_AWAY:
+            writes = as_writes([(MODIFY, *one[1:]) for one in writes.listed()])
         if plan.unlogged:
             self.unlogged_calls[plan.request] = plan.unlogged
         plan.messages, plan.strays, plan.writes = calls.messages, strays, entry.checked(writes, KIND_OVERWRITE)

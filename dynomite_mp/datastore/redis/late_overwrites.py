@@ -6,11 +6,13 @@ Invariant: a deadline deletes all writes that ran before it, and no later one, w
 import math
 import re
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER
+from dynomite_mp.datastore.redis.renames import name_of
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KIND, MODIFY, OVERWRITE, RELOAD, REPLAY, Write
 from dynomite_mp.protocol.redis import increx
@@ -19,7 +21,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 STRING_WRITES: Final = frozenset(
-    {b"set", b"append", b"setrange", b"setbit", b"bitfield", b"increx"}
+    {b"set", b"append", b"setrange", b"setbit", b"bitfield", b"increx", b"bitop", b"pfadd", b"pfmerge"}
     | {name for name, meaning in MEANINGS.items() if meaning.family == "counter"}
 )
 ATTEMPT: Final = -1
@@ -59,9 +61,10 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
     key, later = split_name(keys[0])[1], list(_resolved(deadline, list(_separated(later))))
     if _is_replaced(overwrite, [write for _, write in later if not _changes_deadline(write)]):
         return []
+    later = list(takewhile(lambda one: name_of(one[1]) != b"unlink", later))  # a MOVE has taken an earlier value
     if (start := _last_creation(deadline, later)) is not None:
         first = later[start][1]
-        if _name(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
+        if name_of(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
             return []
         if first[KIND] == CREATE:
             overwrite, later = (OVERWRITE, *first[1:]), later[start + 1 :]
@@ -77,9 +80,11 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
 
 
 def _is_replaced(overwrite: Write, changes: Sequence[Write]) -> bool:
-    """Return whether the key was created again after a DELEX that may delete the overwrite's value too."""
+    """Return whether the key was created again after a MOVE, or after a DELEX that may delete the overwrite too."""
     for at, write in enumerate(changes[:-1]):
-        if _name(write) == b"delex":
+        if name_of(write) == b"unlink":
+            return True
+        if name_of(write) == b"delex":
             condition, value = words_in(write[COMMAND])[2:], words_in(overwrite[COMMAND])[2:3]
             failing = b"ifne" if condition[1:] == value else b"ifeq"
             if at or not condition or condition[0].lower() != failing:
@@ -88,12 +93,14 @@ def _is_replaced(overwrite: Write, changes: Sequence[Write]) -> bool:
 
 
 def _separated(later: Sequence[tuple[int, Write]]) -> Iterator[tuple[int, Write]]:
-    """Divide each INCREX that may change the deadline into its increment and an attempt."""
+    """Divide each INCREX or BITOP into its change of the value and an attempt to change the deadline."""
     for when, write in later:
-        if _name(write) != b"increx":
-            yield when, write
-            continue
         _, database, keys, command, _, _ = write
+        if name_of(write) != b"increx":
+            yield when, write
+            if name_of(write) == b"bitop":
+                yield when, (ATTEMPT, database, keys[:1], request(b"PERSIST", split_name(keys[0])[1]), b"", 0)
+            continue
         increment, expiry = increx.split(words_in(command), 0)
         yield when, (MODIFY, database, keys, request(*increment), b"", 0)
         if expiry and (attempt := attempt_of(request(*expiry[0]), 0)):
@@ -128,8 +135,4 @@ def _last_creation(deadline: int, later: Sequence[tuple[int, Write]]) -> int | N
 
 
 def _changes_deadline(write: Write) -> bool:
-    return MEANINGS.get(_name(write), OTHER).action == "expire"
-
-
-def _name(write: Write) -> bytes:
-    return words_in(write[COMMAND])[0].lower() if write[COMMAND] else b""
+    return MEANINGS.get(name_of(write), OTHER).action == "expire"

@@ -116,6 +116,12 @@ class RedisStore:
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)
 
+    def updates_in_place(self, write: Write) -> bool:
+        return renames.updates_in_place(write)
+
+    def linked_keys(self, write: Write, keys: Collection[bytes]) -> list[tuple[bytes, bytes]]:
+        return renames.linked_keys(write, keys)
+
     def for_key(self, write: Write, key: bytes) -> Write:
         return renames.for_key(write, key)
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
+from dynomite_mp.datastore.redis.renames import name_of
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
@@ -139,7 +140,7 @@ class Watches:
                 continue
             if write[KIND] in (EXPECT, CANCELLED):
                 continue
-            name = _name_of(write)
+            name = name_of(write)
             is_unchanged = UNCHANGED_IF.get(name)
             words = [word.lower() for word in words_in(write[COMMAND])] if is_unchanged else []
             keys: Iterable[bytes] = write[KEYS][WRITTEN_KEYS.get(name, slice(None))]
@@ -162,10 +163,6 @@ class Watches:
 def _options(words: list[bytes]) -> Iterable[bytes]:
     """Return the options of a ZADD or GEOADD. They end at the first number, so a member is never taken for one."""
     return takewhile(ZADD_OPTIONS.__contains__, words[2:])
-
-
-def _name_of(write: Write) -> bytes:
-    return write[COMMAND][:64].split(b"\r\n")[2].lower() if write[COMMAND] else b""
 
 
 def watched_keys(database: int, requests: Sequence[bytes]) -> list[bytes]:

@@ -286,9 +286,10 @@ def _as_fraction(words: Words, at: int) -> bytes:
 
 
 def _to_other_database(database: int, words: Words) -> list[Write]:
-    """Return the writes of a script's MOVE, or COPY with DB."""
+    """Return the writes of a script's MOVE, or COPY with DB. See also transactions.MOVED_AWAY."""
     if words[0].lower() == b"move":
-        return [(RELOAD, database, (named(database, words[1]), named(int(words[2]), words[1])), b"", b"", 0)]
+        removal: Write = MODIFY, database, (named(database, words[1]),), request(b"UNLINK", words[1]), b"", 0
+        return [removal, (RELOAD, database, (named(int(words[2]), words[1]),), b"", b"", 0)]
     target = [after for word, after in pairwise(words[3:]) if word.lower() == b"db"][-1]
     return [(RELOAD, database, (named(int(target), words[2]),), b"", b"", 0)]
 

@@ -34,6 +34,9 @@ EVICTED: Final = b"evicted"  # no requests: the followers delete those of the ke
 ORDERED: Final = b"ordered"
 """In place of the watch of a READ: its reply is stored like a write's, so a failover does not move it behind others."""
 
+MOVED_AWAY: Final = request(b"PING", b"dyno:moved-away")
+"""Begins the transaction with the UNLINK of a MOVE. That is no overwrite, because it deletes only the copied value."""
+
 MESSAGES: Final = frozenset({"publish", "spublish"})
 
 

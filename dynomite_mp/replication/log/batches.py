@@ -81,7 +81,7 @@ class Batches:
         self._overwrites = Overwrites(copy.log, self._began_us)
         self._later = LaterWrites(copy, self._began_us, env.commands.sets_deadline)
         self._missed: dict[int, MissedWrites] = {}  # by origin
-        self._renamed: dict[int, int] = {}  # by origin: the blind request whose key was renamed or copied later
+        self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -152,8 +152,8 @@ class Batches:
                 yield from self._copy.datastore.pause()
                 break
             missed = self._missed.get(asked.origin) if asked.request.kind == BLIND and batch.works else None
-            if missed is not None and missed.are_copied(asked.request.payload):
-                break  # every write of the targets must be in the log
+            if missed is not None and missed.are_linked(asked.request.payload):
+                break  # every write of the linked keys must be in the log
             if not is_unlogged:
                 yield from self._add_other(batch, self._pop())
             elif self._add_blind(batch, asked.origin, asked.request):
@@ -304,26 +304,27 @@ class Batches:
         losing = self._overwrites.newer_among(work.keys, acknowledged)
         missed = None if self._is_recent(origin, request) else self._missed[origin]
         if missed is None:
-            later, has_targets = self._later.meeting(work.keys, acknowledged, None), False
-            if later and self._later.targets_of(work.keys, later):
+            later, has_links = self._later.meeting(work.keys, acknowledged, None), False
+            if later and self._later.linked_to(work.keys, later):
                 self._renamed[origin] = request.number
                 return False
         else:
             self._renamed.pop(origin, None)
             losing |= missed.outdated(work.keys, acknowledged, self._env)
-            if has_targets := missed.are_copied(writes) and missed.is_complete(acknowledged):
-                later = self._later.through_renames(work.keys, acknowledged, missed)
+            if has_links := missed.are_linked(writes) and missed.is_complete(acknowledged):
+                later = self._later.through_links(work.keys, acknowledged, missed)
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if later:
-            writes = self._later.on_top(writes, acknowledged, later, losing, has_targets)
+            writes = self._later.on_top(writes, acknowledged, later, losing, has_links, batch.started_us // 1000)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
+        written = work.keys
         if losing or later:
-            work = self._executor.prepare_writes(writes)
+            work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
-        self._overwrites.note(work.keys, min(timestamp, acknowledged.earliest_us), origin, True)
+        self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)
         return True
 
     def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:

@@ -2,7 +2,8 @@
 
 Its coordinator has answered before the leader had it. So its client may have gone on, and an INCR or EXPIRE of the
 same key can overtake it. The leader applies those writes again on top of it. The replies that they got stand.
-If a RENAME or COPY has taken the earlier value, its target gets the late one.
+If a RENAME, COPY or SWAPDB has taken the earlier value, its target gets the late one. An update in place, such as
+PFMERGE, is repeated while its operands are unchanged. Targets and operands are the key's linked keys.
 
 Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
 that the overwrite's coordinator had seen does not; see Acknowledgement.
@@ -16,7 +17,6 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
-    DATABASE,
     DEADLINE,
     KEYS,
     KIND,
@@ -31,6 +31,7 @@ from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
+from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
 
@@ -70,7 +71,7 @@ class MissedWrites:
         self.scan = Scan(since, since)
         self._copy = copy
         self._transactions: dict[bytes, list[Transaction]] = {key: [] for key in (*keys, ALL_KEYS)}
-        self._copied: set[bytes] = set()  # sources of a RENAME or COPY; the target's writes are noted from then on
+        self._linked: set[bytes] = set()  # the writes of their linked keys are noted too
         self._keys = set(self._transactions)
         self._overwrites: dict[bytes, Overwrite] = {}
         self.known_us = began_us
@@ -85,20 +86,21 @@ class MissedWrites:
             times = [one[2] for one in entry.operations if one[2]] or [entry.clock]
             self.known_us = min(self.known_us, max(times) or self.known_us)
             keys = self._transactions.keys() & entry.keys
-            for key in keys | {ALL_KEYS} if may_write_any_key(entry) else keys:
+            keys |= {ALL_KEYS} if may_write_any_key(entry) else set()
+            for key in keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, (), {}))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
-                for write in filter(self._copy.datastore.copies_key, writes):
-                    if write[KEYS][0] in self._transactions:
-                        self._copied.add(write[KEYS][0])
-                        self._transactions.setdefault(write[KEYS][1], [])
+                for write in writes:
+                    for key, other in self._copy.datastore.linked_keys(write, self._transactions):
+                        self._linked.add(key)
+                        self._transactions.setdefault(other, [])
                 replaced = keys.intersection(key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 
-    def are_copied(self, writes: Sequence[Write]) -> bool:
-        """Whether the key of one of these overwrites was renamed or copied."""
-        return any(write[KEYS][0] in self._copied for write in writes)
+    def are_linked(self, writes: Sequence[Write]) -> bool:
+        """Whether the key of one of these overwrites has linked keys."""
+        return any(write[KEYS][0] in self._linked for write in writes)
 
     def is_complete(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.since + 1 >= self._copy.log.first
@@ -154,70 +156,49 @@ class LaterWrites:
             for packed in self._copy.log.read(one.seq, 0):
                 yield from entry_of(packed).operations
 
-    def targets_of(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
-        """Return the keys to which those transactions rename or copy one of these keys, also through other keys."""
+    def linked_to(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
+        """Return the keys that those transactions link to one of these keys, also through other keys."""
         later = [one for one in later if len(one.keys) != 1 or one.keys.has(ALL_KEYS)]
-        writes = (write for *_, effects, _ in self._operations(later) for write in effects if len(write[KEYS]) > 1)
-        sources = set(keys)
-        targets: set[bytes] = set()
-        for copying in filter(self._copy.datastore.copies_key, writes):
-            if copying[KEYS][0] in sources or copying[KEYS][0] in targets:
-                targets.add(copying[KEYS][1])
-        return targets
+        writes = (write for *_, effects, _ in self._operations(later) for write in effects if len(write[KEYS]) != 1)
+        known = set(keys)
+        linked: set[bytes] = set()
+        for write in writes:
+            new = {other for _, other in self._copy.datastore.linked_keys(write, known)}
+            known |= new
+            linked |= new
+        return linked
 
-    def through_renames(
+    def through_links(
         self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites
     ) -> list[Transaction]:
-        """Like `meeting`, also for the keys to which these were renamed or copied."""
+        """Like `meeting`, also for the linked keys."""
         found: dict[int, Transaction] = {}
         new = known = set(keys)
         while new:
             later = self.meeting(list(new), acknowledged, missed)
             found |= {one.seq: one for one in later}
-            new = self.targets_of(new, later) - known
+            new = self.linked_to(new, later) - known
             known |= new
         return [found[seq] for seq in sorted(found)]
 
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
-        has_targets: bool,
+        has_links: bool, now_ms: int,
     ) -> list[Write]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, if its database was flushed later, or if its key is among `losing`.
 
-        `has_targets`: `later` has every write of the keys to which these were renamed or copied.
+        `has_links`: `later` has every write of the linked keys.
         """
-        datastore, now_ms = self._copy.datastore, later[-1].started_us // 1000
-        histories = {write[KEYS][0]: [(acknowledged.earliest_us, write)] for write in writes}
-        if not has_targets and losing.issuperset(histories):
+        if not has_links and losing.issuperset(write[KEYS][0] for write in writes):
             return []
-        copied_us: dict[bytes, int] = {}  # by target
-        flushed: set[int] = set()
-        for origin, when, reply, effects in self._with_attempts(later):
-            is_blind, is_own = reply == BLIND_REPLY, origin == acknowledged.origin
-            is_later = not is_own and acknowledged.precedes(when, is_blind)
-            for whole in effects:
-                is_copy = has_targets and datastore.copies_key(whole)
-                is_copy = is_copy and (is_later or whole[KEYS][0] in copied_us)
-                source = histories.get(whole[KEYS][0], [])[:] if is_copy else []
-                for part in datastore.by_key(whole):
-                    if not part[KEYS]:
-                        flushed.update(datastore.emptied_by(part) if part[COMMAND] and (is_later or copied_us) else ())
-                    elif (key := part[KEYS][0]) in copied_us:  # only another late overwrite can precede the copy
-                        if is_later or not is_blind or (not is_own and when >= copied_us[key]):
-                            histories[key].append((max(when, copied_us[key]), part))
-                    elif is_later and key in histories:
-                        histories[key].append((when, part))
-                if source:
-                    target = whole[KEYS][1]
-                    histories[target] = [(at, datastore.for_key(one, target)) for at, one in source]
-                    copied_us[target] = max(when, source[-1][0] + 1)
-        found: list[Write] = []
-        for key, history in histories.items():
-            overwrite = history[0][1]
-            if (key in copied_us or key not in losing) and overwrite[DATABASE] not in flushed:
-                found += datastore.merge_late(history, now_ms) if len(history) > 1 else [overwrite]
-        return found
+        histories = KeyHistories(self._copy.datastore, writes, acknowledged, has_links, now_ms)
+        for one in later if has_links else ():
+            for packed in self._copy.log.read(one.seq, 0):
+                histories.note_deadlines(entry_of(packed).present)
+        for operation in self._with_attempts(later):
+            histories.add(*operation)
+        return histories.merged(losing, later[-1].started_us // 1000)
 
     def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:
         """Yield each operation's origin, time, reply and writes. Those include its attempts to change a deadline."""

@@ -22,17 +22,17 @@ from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.framer import frame_keys
-from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
+from dynomite_mp.protocol.redis.replies import OK_LINE, elements_of, encode_reply, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.key_transfer import KeyTransfer
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.service_watch import ServiceWatch
 from dynomite_mp.workers.links.security import SECURITY
 
 REMOVED_AT_ONCE: Final = b"2000"
 PAGES_IN_FLIGHT: Final = 3
-TTL_MS_MOST: Final = 1 << 62  # RESTORE adds the time, and drops the key if that overflows
 READS: Final = {"dbsize": "count", "keys": "keys", "randomkey": "any_key", "scan": "page"}
 
 
@@ -171,7 +171,7 @@ class Keyspace:
         return Later(self._carry(session, words, words[2], options[-1]))
 
     async def _carry(self, session: Session, words: list[bytes], target: bytes, where: bytes) -> bytes:
-        """Run MOVE, or COPY to another database, as a read, a write and for MOVE a delete. This is not atomic."""
+        """Run MOVE, or COPY to another database."""
         context, source = self._context, words[1]
         database = self._sessions.database_of(where)
         if not isinstance(database, int):
@@ -180,12 +180,8 @@ class Keyspace:
             return await self._alone(session, words)
         if (database, target) == (session.database, source):
             return b"-ERR source and destination objects are the same\r\n"
-        value, left = await asyncio.gather(context.ask(session, b"DUMP", source), context.ask(session, b"PTTL", source))
-        if is_error(value) or is_error(left) or value in NULLS or int(left[1:]) in (0, -2):
-            return next(filter(is_error, (value, left)), b":0\r\n")
-        replace = {b"replace"}.intersection(map(bytes.lower, words[3:]))
-        restore = request(b"RESTORE", target, min(max(int(left[1:]), 0), TTL_MS_MOST), text_of(value), *replace)
-        reply = await context.send(session, restore, database)
-        if not is_error(reply) and words[0].lower() == b"move":
-            reply = transactions.error_of_parts([reply, await context.ask(session, b"DEL", source)]) or reply
-        return b":0\r\n" if reply.startswith(b"-BUSYKEY") else reply if is_error(reply) else b":1\r\n"
+        options = {b"replace"}.intersection(map(bytes.lower, words[3:]))
+        transfer = KeyTransfer(context, session, source)
+        if words[0].lower() == b"move":
+            return await transfer.move(database)
+        return await transfer.copy(database, target, options)

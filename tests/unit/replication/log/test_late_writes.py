@@ -208,7 +208,7 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
     copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
     later = [Transaction(20, 1, NO_KEYS, (), {})]
-    writes = LaterWrites(copy, 0, bool).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False)
+    writes = LaterWrites(copy, 0, bool).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, 0)
     assert writes == [sets[number] for number in kept]
 
 

@@ -1,0 +1,83 @@
+"""Assigns the writes that have overtaken a request's blind overwrites to the values that they belong to.
+
+A value's history begins with its overwrite, and follows it to other keys. late_writes.py has the rules and the terms.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Datastore
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, Write
+from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
+
+EXPIRY_MARGIN_MS: Final = 1000  # an operand that expires this soon may be gone when the transaction runs
+
+History = list[tuple[int, Write]]
+
+
+class KeyHistories:
+    def __init__(
+        self, datastore: Datastore, writes: Sequence[Write], acknowledged: Acknowledgement, has_links: bool, now_ms: int
+    ) -> None:
+        self._datastore, self._acknowledged, self._has_links = datastore, acknowledged, has_links
+        self._histories: dict[bytes, History] = {one[KEYS][0]: [(acknowledged.earliest_us, one)] for one in writes}
+        self._copied_us: dict[bytes, int] = {}  # by target
+        self._read_us: dict[bytes, int] = {}  # by operand: its first use
+        self._changed: set[bytes] = set()  # operands that no longer have the value of that time
+        self._until_ms = now_ms + EXPIRY_MARGIN_MS
+        self.note_deadlines({one[KEYS][0]: one[DEADLINE] for one in writes})
+
+    def note_deadlines(self, deadlines: Mapping[bytes, int]) -> None:
+        self._changed.update(key for key, deadline in deadlines.items() if 0 < deadline <= self._until_ms)
+
+    def add(self, origin: int, when: int, reply: bytes | None, writes: Sequence[Write]) -> None:
+        """Take the next operation of the log."""
+        histories, copied_us = self._histories, self._copied_us
+        is_blind, is_own = reply == BLIND_REPLY, origin == self._acknowledged.origin
+        is_later = not is_own and self._acknowledged.precedes(when, is_blind)
+        for whole in writes:
+            is_update = whole[KIND] == MODIFY and self._datastore.updates_in_place(whole)
+            is_copy = self._has_links and (not whole[KEYS] or self._datastore.copies_key(whole))
+            pairs = self._datastore.linked_keys(whole, histories if is_later else copied_us) if is_copy else []
+            copies = {target: histories[source][:] for source, target in pairs if source in histories}
+            for part in [whole] if is_update else self._datastore.by_key(whole):
+                if not part[KEYS]:
+                    self._empty(part, is_later=is_later)
+                    continue
+                key = part[KEYS][0]
+                is_newer = key in self._read_us and (not is_blind or when >= self._read_us[key])
+                if (is_newer and part[KIND] != EXPECT) or 0 < part[DEADLINE] <= self._until_ms:
+                    self._changed.add(key)
+                # Only another late overwrite can precede a copy.
+                follows_copy = key in copied_us and (not is_blind or (not is_own and when >= copied_us[key]))
+                if key in histories and (is_later or follows_copy):
+                    histories[key].append((max(when, copied_us.get(key, 0)), part))
+                    self._read_us |= {one: when for one in _operands(part) if one not in self._read_us}
+            for target, history in copies.items():
+                histories[target] = [(at, self._datastore.for_key(one, target)) for at, one in self._checked(history)]
+                copied_us[target] = max(when, history[-1][0] + 1)
+
+    def _empty(self, write: Write, *, is_later: bool) -> None:
+        databases = self._datastore.emptied_by(write) if write[COMMAND] and (is_later or self._copied_us) else ()
+        for key in [key for key, history in self._histories.items() if history[0][1][DATABASE] in databases]:
+            del self._histories[key]
+
+    def _checked(self, history: History) -> History:
+        """An update whose operands may have changed has an unknown effect. Repeating it could undo its result."""
+        return [(at, one if self._is_repeatable(one) else self._datastore.by_key(one)[0]) for at, one in history]
+
+    def _is_repeatable(self, write: Write) -> bool:
+        return all(self._has_links and one not in self._changed for one in _operands(write))
+
+    def merged(self, losing: set[bytes], now_ms: int) -> list[Write]:
+        """Return the writes to execute. An operand gets its own late value before it is used."""
+        found: list[Write] = []
+        for key in sorted(self._histories, key=lambda key: (key not in self._read_us, self._read_us.get(key))):
+            if key in self._copied_us or key not in losing:
+                history = self._checked(self._histories[key])
+                found += self._datastore.merge_late(history, now_ms) if len(history) > 1 else [history[0][1]]
+        return found
+
+
+def _operands(write: Write) -> list[bytes]:
+    return [key for key in write[KEYS] if key != write[KEYS][0]]

@@ -1,0 +1,98 @@
+"""Commands with several keys or databases that run while another client's write is on its way."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.e2e.log.stage import at_level, is_error, leader_first, log_stage
+from tests.kit.faults import Cuts, both_ways
+from tests.kit.nodes import wait_for
+
+# The late writes, the commands that overtake them, and the values by database and key. At first, k is 1 and o is 2.
+CASES = [
+    ("SET k 4", "BITOP NOT k k", {"0k": b"\xcb"}),
+    ("SET k 4 EX 900", "BITOP OR k o k; INCR k", {"0k": b"7"}),
+    ("SET k 4", "BITOP OR k k o; RENAME k t; BITOP AND t t o", {"0k": None, "0t": b"2"}),
+    ("SET k 4", "BITOP OR k k o; RENAME k t", {"0t": b"6"}),
+    ("SET o 0; SET k 4", "BITOP OR k k o", {"0k": b"4", "0o": b"0"}),
+    ("SET k 4", "BITOP OR k k o; DEL o", {"0k": b"3"}),
+    ("SET k 4", "BITOP OR k o", {"0k": b"2"}),
+    ("SET k 4", "MOVE k 1", {"0k": b"4", "1k": b"1"}),
+    ("SET k 4", "MOVE k 1; APPEND k new", {"0k": b"new", "1k": b"1"}),
+    ("SET k 4", "EVAL redis.call('MOVE',ARGV[1],1) 0 k", {"0k": b"4", "1k": b"1"}),
+    (
+        "SELECT 1; SET k 4",
+        "SELECT 1; INCR k; EVAL redis.call('SWAPDB',1,2) 0; SELECT 2; INCR k",
+        {"1k": None, "2k": b"6"},
+    ),
+]
+
+
+@pytest.fixture(scope="module")
+def stage():
+    with log_stage(peer_silence_ms=10_000, timeout=30_000) as running:
+        yield running
+
+
+@pytest.fixture
+def cluster(stage):
+    assert stage.cluster.nodes[0].call("FLUSHALL") == b"OK"
+    yield stage.cluster
+    for database in range(3):
+        stage.cluster.wait_equal(database)
+
+
+def commands_in(text):
+    return [one.split() for one in text.split(";")]
+
+
+def run(client, commands):
+    assert not any(is_error(client.call(*words)) for words in commands)
+
+
+def overtake(cluster, late, later):
+    leader, follower, _ = leader_first(cluster)
+    if not (cuts := Cuts()).is_usable:
+        pytest.skip("nftables cannot be used")
+    with at_level(follower, "DC_ONE") as first, at_level(leader, "DC_ONE") as second:
+        cluster.wait_equal()
+        run(first, [["INCR", "seen"]])
+        try:
+            cuts.cut(both_ways([follower], [node for node in cluster.nodes if node is not follower]))
+            run(first, late)
+            run(second, later)
+        finally:
+            cuts.remove()
+        run(first, [["INCR", "seen"]])
+
+
+@pytest.mark.parametrize(("late", "later", "values"), CASES)
+def test_a_late_set_and_the_later_commands_both_count(cluster, late, later, values):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as client:
+        run(client, [["MSET", "k", 1, "o", 2]])
+        overtake(cluster, commands_in(late), commands_in(later))
+        for (database, key), value in values.items():
+            run(client, [["SELECT", database]])
+            assert (client.call("GET", key), client.call("TTL", key) < 0) == (value, True)
+
+
+def test_pfmerge_is_repeated_on_a_late_set(cluster):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as client:
+        run(client, commands_in("PFADD k a; PFADD o b; PFADD new c d e"))
+        overtake(cluster, [["SET", "k", client.call("GET", "new")]], commands_in("PFMERGE k o; PFCOUNT o; PFADD k f"))
+        assert client.call("PFCOUNT", "k") == 5
+
+
+def test_move_loses_no_concurrent_increment(cluster):
+    leader, follower, _ = leader_first(cluster)
+    with (
+        at_level(leader, "DC_QUORUM") as counter,
+        at_level(follower, "DC_QUORUM") as mover,
+        ThreadPoolExecutor() as pool,
+    ):
+        counting = pool.submit(run, counter, [["INCR", "k"]] * 1000)
+        wait_for(lambda: mover.call("EXISTS", "k"), 30, "the first increment")
+        assert mover.call("MOVE", "k", 1) == 1
+        counting.result()
+        run(mover, [["SELECT", 1]])
+        assert int(mover.call("GET", "k")) + int(counter.call("GET", "k") or 0) == 1000
