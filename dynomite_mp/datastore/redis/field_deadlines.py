@@ -35,7 +35,7 @@ CONCERNED: Final = re.compile(
     rb"(?i)\*\d+\r\n\$\d+\r\n(?:(hincrby|hincrbyfloat)|(hsetex|hgetex|hpersist|hp?expire(?:at)?)|(hdel|hgetdel)"
     rb"|restore)\r\n"
 )
-CARRYING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:rename|renamenx|copy)\r\n")
+CARRYING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:rename|renamenx|copy|move)\r\n")
 CREATING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\nh(?:m?set|incrby)")
 EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 

@@ -173,7 +173,7 @@ cdef class KeyConflicts:
         if kind == CREATE and found.meaning is OTHER:
             return self.created(timestamp, write)
         if found.meaning.action == "expire":
-            return self.expiry_changed(timestamp, write, deadline, now_ms)
+            return self.expiry_changed(timestamp, without_conditions(write), deadline, now_ms)
         expired_us = self.deadline * 1000 if self.deadline <= now_ms else 0
         self.note_life(timestamp, write)
         if expired_us and min(timestamp, self.born) < expired_us:
@@ -332,6 +332,12 @@ cdef tuple without_deadline(tuple overwrite):
     return OVERWRITE, overwrite[DATABASE], overwrite[KEYS], command, b"", 0
 
 
+cdef tuple without_conditions(tuple expiry):
+    """The same change of a deadline without NX, XX, GT or LT. They held when it ran, and may fail after a merge."""
+    kind, database, keys, command, expected, deadline = expiry
+    return kind, database, keys, request_of(words_in(command)[:3]), expected, deadline
+
+
 cdef tuple as_conditional(tuple write):
     """The SET NX or HSETNX that a CREATE is the effect of."""
     name, *arguments = words_in(write[COMMAND])
@@ -362,6 +368,8 @@ cdef list replayed(list writes):
             place, commands = assigned.get(found.fields[0], -1), [as_conditional(write)[3]]
         elif found.meaning.action == "assign":
             assigned |= dict.fromkeys(found.fields, at)
+        elif found.meaning.action == "expire":
+            commands = [without_conditions(write)[3]]
         elif found.meaning.action == "append":
             commands = [with_new_id(write, None)[3]]
         elif found.meaning.action == "pop":

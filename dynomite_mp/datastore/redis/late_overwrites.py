@@ -11,8 +11,7 @@ from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import Conflicts
-from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER
-from dynomite_mp.datastore.redis.renames import name_of
+from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER, name_of
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KIND, MODIFY, OVERWRITE, RELOAD, REPLAY, Write
 from dynomite_mp.protocol.redis import increx

@@ -6,6 +6,8 @@ key_conflicts.pyx carries them out.
 
 from typing import Final, NamedTuple
 
+from dynomite_mp.protocol.log.entries import COMMAND, Write
+
 FLOAT_STEP_AT: Final = {"incrbyfloat": 2, "hincrbyfloat": 3, "zincrby": 2}
 """The commands that may add a fraction, each with the place of that argument."""
 
@@ -68,3 +70,7 @@ RULES: Final = {
     "none": "The whole value of the side with the latest write wins.",
 }
 """By action. `overwrite` and `create` are kinds of write, and `none` is for all other commands and for two types."""
+
+
+def name_of(write: Write) -> bytes:
+    return write[COMMAND][:64].split(b"\r\n")[2].lower() if write[COMMAND] else b""

@@ -168,8 +168,11 @@ cdef int plan_transaction(Plan plan, list words) except -1:
     if how == transactions.UNWATCH:
         plan.commands, plan.protocol = [], 0
         return 0
-    plan.keys = plan.probed = as_strings(
-        [named(plan.database, key) if plan.database else key for key in words[2:first]])
+    if plan.database and first == 4 and how == transactions.SINGLE:     # a MOVE's or COPY's keys are in two databases
+        plan.keys = plan.probed = as_strings(words_in(plan.request)[2:first])
+    else:
+        plan.keys = plan.probed = as_strings(
+            [named(plan.database, key) if plan.database else key for key in words[2:first]])
     plan.is_write = True
     if how == transactions.EVICTED:
         plan.commands, plan.protocol = [request_of([b"PING"])], 0

@@ -2,15 +2,16 @@
 
 from collections.abc import Collection
 
+from dynomite_mp.datastore.redis.merge import name_of
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import COMMAND, KEYS, RELOAD, Write
+from dynomite_mp.protocol.log.entries import KEYS, RELOAD, Write
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 
 def copies_key(write: Write) -> bool:
-    return len(write[KEYS]) == 2 and name_of(write) in (b"rename", b"renamenx", b"copy")
+    return len(write[KEYS]) == 2 and name_of(write) in (b"rename", b"renamenx", b"copy", b"move")
 
 
 def updates_in_place(write: Write) -> bool:
@@ -40,7 +41,3 @@ def for_key(write: Write, key: bytes) -> Write:
     if len(keys) > 1 or words[1] != split_name(keys[0])[1]:
         return RELOAD, database, (key,), b"", b"", 0
     return kind, database, (key,), request(words[0], bare, *words[2:]), expected, deadline
-
-
-def name_of(write: Write) -> bytes:
-    return write[COMMAND][:64].split(b"\r\n")[2].lower() if write[COMMAND] else b""

@@ -33,7 +33,7 @@ XADD_OPTIONS: Final = {
     **dict.fromkeys((b"maxlen", b"minid", b"limit"), 1),
 }
 """Each with the number of its values."""
-REPLACING: Final = frozenset({"xgroup|create", "xgroup|delconsumer", "restore", "rename", "renamenx", "copy"})
+REPLACING: Final = frozenset({"xgroup|create", "xgroup|delconsumer", "restore", "rename", "renamenx", "copy", "move"})
 """After one of these, a consumer may have to be created again."""
 COMPLETED: Final = REPLACING | {"xadd", "xreadgroup", "xclaim", "xautoclaim"}
 KEEPS_STREAM: Final = re.compile(rb"$|\*\d+\r\n\$\d+\r\n(X|P?EXPIREAT|PERSIST|EXISTS)", re.IGNORECASE)

@@ -11,8 +11,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS
-from dynomite_mp.datastore.redis.renames import name_of
+from dynomite_mp.datastore.redis.merge import WRITTEN_KEYS, name_of
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,

@@ -125,7 +125,7 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         each = (writes_of(database, row_of(step) or row, step, request(*step), said) for step, said in steps)
         return [one for writes in each for one in writes]
     if name == "move" or (name == "copy" and b"db" in map(bytes.lower, words[3:])):
-        return _to_other_database(database, words) if reply == b":1\r\n" else []
+        return _to_other_database(database, words, command) if reply == b":1\r\n" else []
     if name == "pfadd" and reply == b":0\r\n":  # the reply tells watches that nothing has changed
         return [(MODIFY, database, keys_of(row, words, command, database), command, reply, 0)]
     if row.replicate == "effect:keys" or name in AS_THEY_ARE:
@@ -285,13 +285,13 @@ def _as_fraction(words: Words, at: int) -> bytes:
     return request(*words[:at], step, *words[at + 1 :])
 
 
-def _to_other_database(database: int, words: Words) -> list[Write]:
-    """Return the writes of a script's MOVE, or COPY with DB. See also transactions.MOVED_AWAY."""
+def _to_other_database(database: int, words: Words, command: bytes) -> list[Write]:
+    """Return the write of a MOVE, or a COPY with DB. Like a RENAME, it names its source and its target."""
     if words[0].lower() == b"move":
-        removal: Write = MODIFY, database, (named(database, words[1]),), request(b"UNLINK", words[1]), b"", 0
-        return [removal, (RELOAD, database, (named(int(words[2]), words[1]),), b"", b"", 0)]
-    target = [after for word, after in pairwise(words[3:]) if word.lower() == b"db"][-1]
-    return [(RELOAD, database, (named(int(target), words[2]),), b"", b"", 0)]
+        target = named(int(words[2]), words[1])
+    else:
+        target = named(int([after for word, after in pairwise(words[3:]) if word.lower() == b"db"][-1]), words[2])
+    return [(MODIFY, database, (named(database, words[1]), target), command, b":1\r\n", 0)]
 
 
 def _as_it_is(database: int, row: Command, words: Words, command: bytes) -> list[Write]:

@@ -51,6 +51,16 @@ local function use(key, is_read)
   local left = real.pcall('pttl', key)
   if type(left) == 'number' then notes[#notes + 1] = cmsgpack.pack({'%(probe)b', key}, left) end
 end
+local function probe_in(there, key)
+  local selected = there and key and real.pcall('select', there)
+  if not selected or selected.err then return end
+  local here, known = db, probed
+  note(selected, 'select', there)
+  db, probed = tonumber(there), {}
+  use(key)
+  db, probed = here, known
+  note(real.call('select', db), 'select', db)
+end
 local function other(call, ...)
   local name, a = tostring((...)):lower(), {...}
   if name == 'pfadd' or name == 'pfmerge' then
@@ -75,6 +85,8 @@ local function other(call, ...)
   if name == 'swapdb' or name == 'move' or name:sub(1, 5) == 'flush' or (name == 'copy' and #a > 4) then
     journal[#journal + 1] = cmsgpack.pack(%(unknown)d, '')
   end
+  if name == 'move' then probe_in(a[3], a[2]) end
+  for i = 4, name == 'copy' and #a or 0 do if tostring(a[i]):lower() == 'db' then probe_in(a[i + 1], a[3]) end end
   local keys, written, state = real.pcall('command', 'getkeysandflags', ...), {'%(written)b'}, %(known)d
   if not keys.err then
     for _, key in ipairs(keys) do

@@ -17,9 +17,12 @@ CASES = [
     ("SET o 0; SET k 4", "BITOP OR k k o", {"0k": b"4", "0o": b"0"}),
     ("SET k 4", "BITOP OR k k o; DEL o", {"0k": b"3"}),
     ("SET k 4", "BITOP OR k o", {"0k": b"2"}),
-    ("SET k 4", "MOVE k 1", {"0k": b"4", "1k": b"1"}),
-    ("SET k 4", "MOVE k 1; APPEND k new", {"0k": b"new", "1k": b"1"}),
-    ("SET k 4", "EVAL redis.call('MOVE',ARGV[1],1) 0 k", {"0k": b"4", "1k": b"1"}),
+    ("SET k 4", "MOVE k 1", {"0k": None, "1k": b"4"}),
+    ("SET k 4", "MOVE k 1; SELECT 1; MOVE k 2; SELECT 2; INCR k; MOVE k 0", {"0k": b"5", "1k": None, "2k": None}),
+    ("SET k 4", "COPY k t DB 1; INCR k", {"0k": b"5", "1t": b"4"}),
+    ("SET k 4", "EVAL redis.call('COPY','k','t','DB',1) 0", {"0k": b"4", "1t": b"4"}),
+    ("SET k 4", "MOVE k 1; APPEND k new", {"0k": b"new", "1k": b"4"}),
+    ("SET k 4", "EVAL redis.call('MOVE',ARGV[1],1) 0 k", {"0k": None, "1k": b"4"}),
     (
         "SELECT 1; SET k 4",
         "SELECT 1; INCR k; EVAL redis.call('SWAPDB',1,2) 0; SELECT 2; INCR k",
@@ -81,6 +84,23 @@ def test_pfmerge_is_repeated_on_a_late_set(cluster):
         run(client, commands_in("PFADD k a; PFADD o b; PFADD new c d e"))
         overtake(cluster, [["SET", "k", client.call("GET", "new")]], commands_in("PFMERGE k o; PFCOUNT o; PFADD k f"))
         assert client.call("PFCOUNT", "k") == 5
+
+
+@pytest.mark.parametrize("renewal", ["EXPIRE k 9000 GT", "EXPIRE k 9000 XX"])
+def test_a_late_set_keeps_a_conditional_expiry(cluster, renewal):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as client:
+        run(client, [["SET", "k", 1, "EX", 500]])
+        overtake(cluster, commands_in("SET k 4 EX 500"), commands_in(renewal))
+        assert (client.call("GET", "k"), client.call("TTL", "k") > 500) == (b"4", True)
+
+
+def test_a_job_is_either_moved_or_popped(cluster):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as mover, at_level(cluster.nodes[1], "DC_QUORUM") as worker:
+        for key in range(40):
+            run(mover, [["RPUSH", key, "job"]])
+            mover.send("MOVE", key, 1)
+            run(worker, [["LLEN", key]] * (key % 4))
+            assert (worker.call("LPOP", key), mover.reply()) in ((b"job", 0), (None, 1))
 
 
 def test_move_loses_no_concurrent_increment(cluster):

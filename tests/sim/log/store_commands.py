@@ -422,8 +422,9 @@ def _pexpiretime(keys: Keys, key: bytes) -> bytes:
 
 
 @command("PEXPIREAT")
-def _pexpireat(keys: Keys, key: bytes, at_ms: bytes) -> bytes:
-    if keys.get(key) is None:
+def _pexpireat(keys: Keys, key: bytes, at_ms: bytes, condition: bytes = b"") -> bytes:
+    assert condition in (b"", b"XX")
+    if keys.get(key) is None or (condition and key not in keys.expiries):
         return number(0)
     keys.expiries[key] = int(at_ms)
     return number(1)

@@ -107,10 +107,10 @@ def test_a_delayed_write_at_a_full_datastore_changes_no_key_behind_a_later_posit
 
 
 def test_an_entry_gets_no_values_from_a_flushed_datastore(replica):
-    replica.other.call("SET", "k", "v")
+    replica.other.call("RPUSH", "k", "v")
     replica.flushes_before = b"\r\nDUMP\r\n"
     with pytest.raises(DatastoreTrouble, match="another client"):
-        replica.lead("EVAL", "redis.call('MOVE', 'k', 1)", 0)
+        replica.lead("EVAL", "redis.call('SORT', 'k', 'BY', 'w*', 'STORE', 'sorted')", 0)
 
 
 def test_the_latest_deadline_stops_no_follower(replica):

@@ -1,11 +1,14 @@
-"""MOVE, and COPY with DB. Two databases can have different leaders, so the node reads, writes and deletes in steps.
+"""MOVE, and COPY with DB. If one leader orders both keys, it runs the command itself, which is atomic.
+
+Otherwise the node reads, writes and deletes in steps.
 
 Invariant: MOVE deletes only a value that the target has got. It watches the source, and copies again after a change.
 """
 
 import asyncio
+import hashlib
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.protocol.redis import transactions
@@ -18,6 +21,9 @@ from dynomite_mp.workers.io.commands.sessions import Session
 TTL_MS_MOST: Final = 1 << 62  # RESTORE adds the time, and drops the key if that overflows
 DONE: Final = b":1\r\n"
 NOTHING: Final = b":0\r\n"
+STRING_TYPE: Final = 0  # the first byte of a payload
+DIGEST: Final = b"return redis.sha1hex(redis.call('DUMP', KEYS[1]))"
+EXPIRING_MS: Final = 100  # a watch fails 50 ms before its key's deadline, and a copy expires a little after its source
 
 Value = tuple[int, bytes]
 """The arguments of RESTORE: the time to live, and the payload."""
@@ -33,6 +39,7 @@ class Key:
     def __init__(self, context: CommandContext, session: Session, database: int, key: bytes) -> None:
         self._context, self._session, self._key, self._names = context, session, key, [named(database, key)]
         self._watch = b""
+        self._restored = False, b""  # whether it has got a deadline, and the digest of its DUMP
 
     async def read(self) -> Value | None:
         commands = request(b"DUMP", self._key), request(b"PTTL", self._key)
@@ -52,10 +59,29 @@ class Key:
         reply = await self._send(transactions.TOGETHER, commands, watch)
         return reply not in NULLS and all(map(_checked, elements_of(reply)))
 
+    async def restore(self, value: Value, *options: bytes) -> bool:
+        """Return False if the key exists or its watch fails. A copy can have its elements in another order than the
+        payload, so the datastore reports the digest."""
+        watch, self._watch = self._watch, b""
+        commands = [request(b"RESTORE", self._key, *value, *options)]
+        commands += [request(b"EVAL", DIGEST, 1, self._key)] if value[1][0] != STRING_TYPE else []
+        if (reply := await self._send(transactions.TOGETHER, commands, watch)) in NULLS:
+            return False
+        restored, *digest = elements_of(reply)
+        if restored.startswith(b"-BUSYKEY"):
+            return False
+        _checked(restored)
+        self._restored = bool(value[0]), text_of(digest[0]) if digest and not is_error(digest[0]) else _digest(value)
+        return True
+
+    def is_as_restored(self, value: Value | None) -> bool:
+        return value is not None and self._restored == (bool(value[0]), _digest(value))
+
     def unwatch(self) -> None:
         if self._watch:
             how = transactions.UNWATCH
             self._context.spawn(self._context.send_transaction(self._session, self._names, how, (), self._watch))
+            self._watch = b""
 
     async def _send(self, how: bytes, commands: Sequence[bytes], watch: bytes) -> bytes:
         return _checked(await self._context.send_transaction(self._session, self._names, how, commands, watch))
@@ -66,17 +92,23 @@ class KeyTransfer:
         self._context, self._session, self._key = context, session, key
         self._source = Key(context, session, session.database, key)
 
-    async def copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bytes:
+    async def copy(self, database: int, target: bytes, options: Collection[bytes]) -> bytes:
+        command = request(b"COPY", self._key, target, b"DB", database, *options)
+        if reply := await self._at_leader(database, target, command):
+            return reply
         try:
             return DONE if await self._copy(database, target, options) else NOTHING
         except Refused as refusal:
             return bytes(refusal.args[0])
 
     async def move(self, database: int) -> bytes:
+        if reply := await self._at_leader(database, self._key, request(b"MOVE", self._key, database)):
+            return reply
         target, copied = Key(self._context, self._session, database, self._key), None
         try:
             await self._source.watch()
-            copied = await self._copy(database, self._key, ())
+            value = await self._source.read()
+            copied = value if value and await target.restore(value) else None
             return await self._delete_source(target, copied) if copied else NOTHING
         except Refused as refusal:
             return transactions.error_of_parts([refusal.args[0], *([OK_LINE] if copied else [])])
@@ -84,14 +116,22 @@ class KeyTransfer:
             self._source.unwatch()
             target.unwatch()
 
-    async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> Value | None:
-        if (value := await self._source.read()) is None:
+    async def _at_leader(self, database: int, target: bytes, command: bytes) -> bytes | None:
+        """Run the command at the leader of both keys. Return None if they may have different leaders."""
+        context, names = self._context, [named(self._session.database, self._key), named(database, target)]
+        if not context.command_path.is_logged or (context.remote and context.config.homes):
             return None
+        reply = await context.send_transaction(self._session, names, transactions.SINGLE, [command])
+        return None if reply == error_line("keys_span_nodes") else reply
+
+    async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bool:
+        if (value := await self._source.read()) is None:
+            return False
         reply = await self._context.send(self._session, request(b"RESTORE", target, *value, *options), database)
         if reply.startswith(b"-BUSYKEY"):
-            return None
+            return False
         _checked(reply)
-        return value
+        return True
 
     async def _delete_source(self, target: Key, copied: Value) -> bytes:
         """The copy is never deleted, because a client that has seen it may have deleted the source."""
@@ -100,15 +140,22 @@ class KeyTransfer:
         while not await self._source.if_unchanged(transactions.MOVED_AWAY, unlink):
             await target.watch()
             there = await target.read()
-            is_untouched = there is not None and (bool(there[0]), there[1]) == (bool(copied[0]), copied[1])
             await self._source.watch()
             if (value := await self._source.read()) is None:
                 break
-            restore = request(b"RESTORE", self._key, *value, b"REPLACE")
-            if not is_untouched or loop.time() >= end_s or not await target.if_unchanged(restore):
+            has_time = loop.time() < end_s
+            are_expiring = all(0 < one[0] <= EXPIRING_MS for one in (value, there) if one)
+            if has_time and are_expiring and value[1] == copied[1]:
+                target.unwatch()
+                await asyncio.sleep(value[0] / 1000)
+            elif not (has_time and target.is_as_restored(there) and await target.restore(value, b"REPLACE")):
                 return error_line("moved_key_changed")
             copied = value
         return DONE
+
+
+def _digest(value: Value) -> bytes:
+    return hashlib.sha1(value[1], usedforsecurity=False).hexdigest().encode()
 
 
 def _checked(reply: bytes) -> bytes:

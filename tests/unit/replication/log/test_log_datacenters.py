@@ -61,6 +61,7 @@ def test_an_increment_after_a_whole_value_does_not_expire_with_the_value_before_
         (["SET k x"], ["APPEND k a"], ["APPEND k b"], "GET k", b"xb"),
         ([], ["RPUSH k a"], ["HSET k f b"], "HGETALL k", [b"f", b"b"]),
         (["SET k v PX 60000"], ["PEXPIRE k 500000"], ["PERSIST k"], "PTTL k", -1),
+        (["SET k v PX 60000"], ["SET k w PX 60000"], ["PEXPIRE k 500000 XX"], "PERSIST k", 1),
         (["HSET k f a", "PEXPIRE k 2000"], [], ["PEXPIRE k 600000"], "HGETALL k", [b"f", b"a"]),
         (["SET k 1 PX 2000"], ["INCR k"], [], "GET k", None),
     ],
