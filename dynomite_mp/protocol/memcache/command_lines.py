@@ -26,6 +26,9 @@ NOT_BASE64: Final = re.compile(rb"[^A-Za-z0-9+/=]")
 SAY: Final = b"mc:say"
 ERROR, BAD_LINE = b"ERROR", b"CLIENT_ERROR bad command line format"
 BAD_EXPIRY: Final = b"CLIENT_ERROR invalid exptime argument"
+LONG_OPAQUE: Final = b"CLIENT_ERROR opaque token too long"
+OPAQUE_FLAG_MOST: Final = 32
+"""memcached refuses a longer O flag only after an ma or mg has changed the item, and a refused write is not logged."""
 PLAIN_FLAGS: Final = {b"mg": b"vftslhukOqPLb", b"ms": b"TFqOkPLb", b"md": b"qOkPLb"}
 """A meta command that has only these flags does not need the leader."""
 ADMINISTRATION: Final = (b"shutdown", b"slabs", b"lru", b"lru_crawler", b"watch", b"extstore", b"refresh_certs")
@@ -174,11 +177,13 @@ def _flagged(head: Words, flags: Words, data_bytes: int) -> Reading:
     left_out = b"qk" if b"\n" in key and b"k" in letters else b"q"
     line = b" ".join([*head, *[_as_number(flag) for flag in flags if flag[0] not in left_out]]) + b"\r\n"
     if len(line) > LINE_MOST:
-        return _said(b"CLIENT_ERROR opaque token too long", Manner.META, data_bytes)
+        return _said(LONG_OPAQUE, Manner.META, data_bytes)
     if max(map(letters.count, left_out)) > 1 or not key:
         why = b"duplicate flag" if key else b"error decoding key"
         why = b"invalid or duplicate flag" if name in (b"md", b"ma") else why
         return _said(b"CLIENT_ERROR " + why, Manner.META, data_bytes)
+    if b"O" in letters and len(flags[letters.index(b"O")]) > OPAQUE_FLAG_MOST:
+        return _said(LONG_OPAQUE, Manner.META, data_bytes)
     kind = b".led" if name in PLAIN_FLAGS and letters.translate(None, PLAIN_FLAGS[name]) else b""
     if name == b"ms" and {b"MA", b"MP"}.intersection(flags):
         kind = b".more"

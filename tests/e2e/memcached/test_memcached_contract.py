@@ -56,6 +56,16 @@ def has_deadline_at_leader(cluster, key, least_s):
     return int(at_store(cluster.leader_of(key, datacenter="dc1"), b"mg %b t u" % key).split()[1][1:]) > least_s
 
 
+def test_a_write_that_is_refused_for_its_opaque_token_changes_no_replica(cluster):
+    with Text(cluster.nodes[0].host) as client:
+        store_everywhere(cluster, client, b"opaque")
+        for text in (b"ma opaque", b"mg opaque T900", b"ma uncreated N0", b"mg uncreated N0"):
+            assert client.call(text + b" O" + b"o" * 32) == b"CLIENT_ERROR opaque token too long\r\n"
+        assert {at_store(node, b"mg opaque t v") for node in cluster.nodes} == {b"VA 1 t-1\r\n5\r\n"}
+        assert {at_store(node, b"mg uncreated") for node in cluster.nodes} == {b"EN\r\n"}
+        assert client.call(b"ma opaque O" + b"o" * 31).startswith(b"HD")
+
+
 def test_every_deadline_holds_in_every_memcached(cluster):
     commands = {
         b"add lock 0 60 1\r\n1": 60, b"touch lock 200": 200, b"gat 300 lock": 300, b"mg lock T400": 400,
