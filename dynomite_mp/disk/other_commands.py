@@ -39,6 +39,7 @@ PASSED: Final = re.compile(
 )
 WITH_KEYS_REFUSED: Final = frozenset({"migrate", "restore-asking", "ssubscribe", "sunsubscribe"})
 AT_ONCE: Final = frozenset({"multi", "exec", "discard", "watch", "quit"})
+REARRANGING: Final = frozenset({"flushdb", "swapdb"})  # these return loaded keys to the records, and keep some
 SETTABLE: Final = re.compile(rb"\w+-max-.*|stream-node-.*|list-compress-depth|hll-.*|slowlog-.*|lua-time-limit|busy-.*")
 NO_INTEGER: Final = Error("ERR value is not an integer or out of range")
 NO_DATABASE: Final = Error("ERR DB index is out of range")
@@ -56,6 +57,7 @@ class Dealings:
     queued: list[bytes] = field(default_factory=list)
     is_spoilt: bool = False  # a command was refused during MULTI, so EXEC aborts
     has_write: bool = False
+    rearranges: bool = False
     watched: dict[bytes, int] = field(default_factory=dict)  # the expiry of each watched key, by row
     has_seen_change: bool = False
 
@@ -105,6 +107,7 @@ class OtherCommands:
             self.queued_bytes += len(frame)
             dealings.is_spoilt = dealings.is_spoilt or refusal is not None
             dealings.has_write = dealings.has_write or row is None or row.access == "write"
+            dealings.rearranges |= row is not None and row.name in REARRANGING
             return refusal or b"+QUEUED\r\n"
         if refusal is not None:
             return refusal
@@ -179,7 +182,7 @@ class OtherCommands:
         if session.is_queueing:
             return b"-ERR MULTI calls can not be nested\r\n"
         dealings, session.is_queueing = self._dealings_of(session), True
-        dealings.queued, dealings.is_spoilt, dealings.has_write = [], False, False
+        dealings.queued, dealings.is_spoilt, dealings.has_write, dealings.rearranges = [], False, False, False
         return OK_LINE
 
     def _discard(self, session: Session, words: Sequence[bytes]) -> bytes:
@@ -203,6 +206,11 @@ class OtherCommands:
             return b"-EXECABORT Transaction discarded because of: " + self._records.refusal[1:]
         if has_changed:
             return no_array(session.protocol)
+        if dealings.rearranges:
+            # In the millisecond of its deadline, a key exists in the helper Valkey and has expired in the records.
+            # So such a key must not move between two commands.
+            session.fill_gaps()
+            self._data.loans.take_all_back()
         session.say(b"*%d\r\n" % len(queued))
         self._is_executing = True
         for frame in queued:

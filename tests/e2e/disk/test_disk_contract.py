@@ -100,3 +100,15 @@ def test_a_command_on_a_whole_database_keeps_the_time_of_its_transaction(tmp_pat
     with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as client:
         replies = many(client, [("MULTI",), *before, slow, ("SELECT", database), command, *after, ("EXEC",)])
         assert replies[-1][-2:] == [b"7", 2]
+
+
+@pytest.mark.parametrize("command", ["FLUSHDB", "SWAPDB 1 2"])
+def test_a_flush_or_swap_within_a_transaction_does_not_expire_a_key_that_is_at_its_deadline(tmp_path, command):
+    store, deadline_s = DiskStore("lmdb", tmp_path / "store"), 4_000_000_000
+    store.preamble = f"import time; time.time = lambda: {deadline_s}\n"
+    with store, store.connect() as client:
+        before = ("RPUSH list a", f"EXPIREAT list {deadline_s}")
+        for line in (*before, "MULTI", "LLEN list", "SELECT 1", "SET other 1", command, "SELECT 0", "LLEN list"):
+            client.call(*line.split())
+        first, *_, last = client.call("EXEC")
+        assert first == last
