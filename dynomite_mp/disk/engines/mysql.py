@@ -6,8 +6,8 @@
 A committed write is on disk only if the server has `innodb_flush_log_at_trx_commit = 1`.
 
 A lease keeps other nodes out. It is a named lock (GET_LOCK) on a connection that the server closes after LEASE_S of
-silence, so it ends even if this machine loses power. A thread renews it. All writes use that connection, so a node that
-has lost the lease cannot write.
+silence, so it ends even if this machine loses power. A child process renews it (mysql_lease.py). All writes use that
+connection, so a node that has lost the lease cannot write.
 """
 
 import contextlib
@@ -24,6 +24,7 @@ from dynomite_mp.config.credentials import trusting
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.disk.engines.mysql_lease import Lease, is_gone
 from dynomite_mp.errors import StoreError
 
 log = logging.getLogger("dynomite_mp.disk")
@@ -41,7 +42,6 @@ TABLES: Final = (
 
 # Error numbers of MySQL and MariaDB.
 ACCESS_DENIED, UNKNOWN_DATABASE = 1045, 1049
-GONE: Final = frozenset({1053, 1927, 2003, 2006, 2013, 4031})  # shutting down, killed, unreachable, lost, timed out
 BUSY: Final = frozenset({1040, 1047, 1203, 1205, 1226})  # too many connections, Galera not ready, lock wait timeout
 READ_ONLY: Final = frozenset({1015, 1036, 1290, 1792, 1836, 1874})
 FULL: Final = frozenset({1021, 1114})
@@ -51,8 +51,11 @@ def _literal(data: bytes) -> str:
     return f"x'{data.hex()}'"
 
 
-def _is_gone(problem: pymysql.MySQLError) -> bool:
-    return isinstance(problem, pymysql.InterfaceError) or problem.args[0] in GONE
+def _lock_name(database: str) -> str:
+    name = f"dynomite-mp:{database}"
+    if len(name) > 64:  # MySQL's limit
+        return f"dynomite-mp:{hashlib.sha256(name.encode()).hexdigest()}"[:64]
+    return name
 
 
 def _rows(connection: Any, statement: str, arguments: Sequence[object] | None = None) -> list[Any]:
@@ -68,27 +71,27 @@ class Opened:
         self._options = options
         self._password = (options.password or "").encode()  # PyMySQL would encode text as Latin-1
         self._readers: dict[int, Any] = {}  # by thread
-        self._lease_lock = threading.Lock()  # for the lease's connection
-        self._closed = threading.Event()
-        self._lost: ConnectionError | None = None
-        self._wait_until_writable()
-        self._renewed_s = time.monotonic()
-        threading.Thread(target=self._keep_renewing, daemon=True).start()
+        place = f"the database {options.database} at {options.server}"
+        self._lease = Lease(self._wait_until_writable(), place, RENEW_S, SILENT_S)
+        self._confirmed_s = time.monotonic()
 
     # ---- connecting
 
-    def _wait_until_writable(self) -> None:
-        """Wait for a server that is down, busy or read-only: it may be starting, or in the middle of a failover."""
+    def _wait_until_writable(self) -> Any:
+        """Return the connection that holds the lease.
+
+        Wait for a server that is down, busy or read-only: it may be starting, or in the middle of a failover.
+        """
         options, said = self._options, ""
         while True:
             try:
                 with contextlib.ExitStack() as on_error:
-                    self._lease = on_error.enter_context(self._connect_first())
-                    self._prepare()
+                    connection = on_error.enter_context(self._connect_first())
+                    self._prepare(connection)
                     on_error.pop_all()
-                return
+                return connection
             except pymysql.MySQLError as problem:
-                if not (_is_gone(problem) or problem.args[0] in BUSY | READ_ONLY | FULL):
+                if not (is_gone(problem) or problem.args[0] in BUSY | READ_ONLY | FULL):
                     hint = "see datastore_user, datastore_password and datastore_database"
                     raise StoreError(f"MySQL at {options.server}: {problem.args[-1]}", hint) from problem
                 if said != (said := str(problem)):
@@ -138,89 +141,73 @@ class Opened:
             self._password = (self._options.password or "").encode("latin-1")
         return self._password != before
 
-    def _prepare(self) -> None:
+    def _prepare(self, connection: Any) -> None:
         """Check the server's settings, take the lease, and create the tables."""
         options = self._options
-        ((flushes, packet_bytes),) = _rows(self._lease, "SELECT @@innodb_flush_log_at_trx_commit, @@max_allowed_packet")
+        ((flushes, packet_bytes),) = _rows(connection, "SELECT @@innodb_flush_log_at_trx_commit, @@max_allowed_packet")
         if packet_bytes < PACKET_LEAST:
             hint = f"set it to at least {PACKET_LEAST}"
             raise StoreError(f"MySQL at {options.server} has max_allowed_packet = {packet_bytes}", hint)
         self._list_bytes = min(packet_bytes, 4 << 20) - STATEMENT_OVERHEAD
         self._part_bytes = min(PART_BYTES, (self._list_bytes - STATEMENT_OVERHEAD) // 2)  # a byte takes two digits
-        self._take_lease()
+        self._take_lease(connection)
+        ((self._holder,),) = _rows(connection, "SELECT IS_USED_LOCK(%s)", (_lock_name(options.database),))
         for table in TABLES:
-            _rows(self._lease, f"CREATE TABLE IF NOT EXISTS {table} ENGINE=InnoDB")
-        _rows(self._lease, "DELETE FROM records WHERE k = ''")  # there is no such row; a read-only server refuses
-        self._large = {row for (row,) in _rows(self._lease, "SELECT DISTINCT k FROM parts")}
+            _rows(connection, f"CREATE TABLE IF NOT EXISTS {table} ENGINE=InnoDB")
+        _rows(connection, "DELETE FROM records WHERE k = ''")  # there is no such row; a read-only server refuses
+        self._large = {row for (row,) in _rows(connection, "SELECT DISTINCT k FROM parts")}
         if flushes not in (1, 3):
             log.warning("innodb_flush_log_at_trx_commit is %d: a loss of power costs this node all keys", flushes)
 
     # ---- the lease
 
-    def _take_lease(self) -> None:
+    def _take_lease(self, connection: Any) -> None:
         """Wait long enough for the lease of a dead holder to end."""
-        options, name = self._options, f"dynomite-mp:{self._options.database}"
-        if len(name) > 64:  # MySQL's limit
-            name = f"dynomite-mp:{hashlib.sha256(name.encode()).hexdigest()}"[:64]
-        if _rows(self._lease, "SELECT GET_LOCK(%s, 0)", (name,))[0][0]:
+        options, name = self._options, _lock_name(self._options.database)
+        if _rows(connection, "SELECT GET_LOCK(%s, 0)", (name,))[0][0]:
             return
         log.warning("the database %s is locked; waiting for the lease of its last user to end", options.database)
-        if not _rows(self._lease, "SELECT GET_LOCK(%s, %s)", (name, 2 * LEASE_S))[0][0]:
-            holder = _rows(self._lease, "SELECT IS_USED_LOCK(%s)", (name,))[0][0]
+        if not _rows(connection, "SELECT GET_LOCK(%s, %s)", (name, 2 * LEASE_S))[0][0]:
+            holder = _rows(connection, "SELECT IS_USED_LOCK(%s)", (name,))[0][0]
             raise StoreError(
                 f"another node uses the database {options.database} at {options.server} (MySQL connection {holder})",
                 "give each node a datastore_database of its own",
             )
 
-    @contextlib.contextmanager
-    def _leased(self) -> Iterator[Any]:
-        """Give the lease's connection to one thread. Any statement that succeeds on it has renewed the lease."""
-        with self._lease_lock:
-            self.check()
-            try:
-                yield self._lease
-            except pymysql.MySQLError as problem:
-                if _is_gone(problem):
-                    where = f"the database {self._options.database} at {self._options.server}"
-                    self._lost = ConnectionError(f"the lease on {where} is lost: {problem}")
-                    raise self._lost from problem
-                raise
+    def _confirm_lease(self, reader: Any) -> None:
+        """Ask who holds the lock, because another node may have taken it while this machine was paused.
+
+        The lease's own connection may be busy with a checkpoint, for which reads must not wait.
+        """
+        if (now_s := time.monotonic()) > self._confirmed_s + RENEW_S:
+            if _rows(reader, "SELECT IS_USED_LOCK(%s)", (_lock_name(self._options.database),))[0][0] != self._holder:
+                raise self._lease.lose("the server has released its lock")
+            self._confirmed_s = now_s
 
     def _execute(self, statement: str) -> None:
-        sent_s = time.monotonic()
-        _rows(self._lease, statement)
-        self._renewed_s = sent_s
+        self._lease.execute(statement, confirm=self._confirm_while_waiting)
 
-    def _renew(self) -> None:
-        with self._leased():
-            self._execute("DO 0")
-
-    def _keep_renewing(self) -> None:
-        while not self._closed.wait(RENEW_S):
-            try:
-                self._renew()
-            except ConnectionError:
-                return  # `check` raises it in the server's thread
-            except pymysql.MySQLError as problem:
-                log.warning("MySQL at %s: %s", self._options.server, problem.args[-1])
+    def _confirm_while_waiting(self) -> None:
+        log.warning("a write is still waiting for MySQL at %s", self._options.server)
+        try:
+            self._read("DO 0")
+        except (pymysql.MySQLError, ConnectionError) as problem:  # no statement may follow the unanswered one
+            raise self._lease.lose(problem) from problem
 
     def check(self) -> None:
-        if self._lost is not None:
-            raise self._lost
+        self._lease.check()
 
     # ---- reading
 
     def _read(self, statement: str) -> list[tuple[bytes, Any]]:
         """Run a query. A lost connection restarts the store, because a server that was down may have lost data."""
-        if time.monotonic() > self._renewed_s + LEASE_S:  # this process was paused: another node may have the lease
-            self._renew()
-        self.check()
         try:
             if (thread := threading.get_ident()) not in self._readers:
                 self._readers[thread] = self._connect(self._options.database, IDLE_S)
+            self._confirm_lease(self._readers[thread])
             return _rows(self._readers[thread], statement)
         except pymysql.MySQLError as problem:
-            if _is_gone(problem) or problem.args[0] in BUSY:
+            if is_gone(problem) or problem.args[0] in BUSY:
                 raise ConnectionError(f"MySQL at {self._options.server} is gone: {problem}") from problem
             raise
 
@@ -258,19 +245,17 @@ class Opened:
     def write(self, changes: Changes) -> None:
         """Write all changes in one transaction, because the next user of the database may not have the journal."""
         shrunk: list[bytes] = []
-        with self._leased():
-            self._execute("BEGIN")
-            try:
-                for part in batches(changes):
-                    for statement in self._statements(part):
-                        self._execute(statement)
-                    small = (row for row, value in part if len(value or b"") <= self._part_bytes)
-                    shrunk += self._large.intersection(small)
-            except pymysql.MySQLError as problem:
-                if not _is_gone(problem):
-                    self._execute("ROLLBACK")
-                raise
-            self._execute("COMMIT")
+        self._execute("BEGIN")
+        try:
+            for part in batches(changes):
+                for statement in self._statements(part):
+                    self._execute(statement)
+                small = (row for row, value in part if len(value or b"") <= self._part_bytes)
+                shrunk += self._large.intersection(small)
+        except pymysql.MySQLError:
+            self._execute("ROLLBACK")
+            raise
+        self._execute("COMMIT")
         self._large.difference_update(shrunk)
 
     def _statements(self, changes: Changes) -> Iterator[str]:
@@ -298,8 +283,7 @@ class Opened:
         pass
 
     def close(self) -> None:
-        self._closed.set()
-        with self._lease_lock:
-            for connection in (self._lease, *self._readers.values()):
-                if connection.open:
-                    connection.close()
+        self._lease.close()
+        for connection in self._readers.values():
+            if connection.open:
+                connection.close()

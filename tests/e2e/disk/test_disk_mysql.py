@@ -1,10 +1,14 @@
 """The MySQL engine over TCP: its lease, and servers that are not set up as usual. Skipped without MariaDB."""
 
 import contextlib
+import ctypes
 import os
 import shutil
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
+import psutil
 import pymysql
 import pytest
 
@@ -22,8 +26,11 @@ class Server:
     def __init__(self, address, socket_path):
         self.address, self._socket_path = address, socket_path
 
+    def connect(self):
+        return pymysql.connect(unix_socket=self._socket_path, user="root")
+
     def sql(self, statement):
-        with pymysql.connect(unix_socket=self._socket_path, user="root") as connection, connection.cursor() as cursor:
+        with self.connect() as connection, connection.cursor() as cursor:
             cursor.execute(statement)
             return cursor.fetchall()
 
@@ -69,12 +76,53 @@ def test_a_lease_keeps_others_out_while_it_is_renewed_and_ends_when_its_holder_f
     with pytest.raises(StoreError, match="another node uses the database lease"):
         server.open("lease")
     first.write([(b"row", b"first")])
-    first._closed.set()  # as after a loss of power: the connection stays open, and nothing is sent on it
+    holder = psutil.Process(first._lease.pid)
+    holder.suspend()  # as after a loss of power: the connection stays open, and nothing is sent on it
     with contextlib.closing(server.open("lease")) as second:
         for use in (lambda: first.get([b"row"]), lambda: first.write([(b"row", b"late")]), first.check):
             with pytest.raises(ConnectionError, match="lease"):
                 use()
         assert second.get([b"row"]) == [b"first"]
+    holder.resume()
+    first.close()
+
+
+def test_a_lease_outlasts_a_call_that_holds_the_gil(server, monkeypatch):
+    monkeypatch.setattr(mysql, "LEASE_S", 2)
+    monkeypatch.setattr(mysql, "RENEW_S", 0.1)
+    with contextlib.closing(server.open("busy")) as engine:
+        ctypes.PyDLL(None).sleep(3)  # like a copy of a large value
+        engine.write([(b"row", b"kept")])
+        assert engine.get([b"row"]) == [b"kept"]
+
+
+def test_reads_go_on_while_a_checkpoint_waits_for_longer_than_the_lease(server, monkeypatch):
+    monkeypatch.setattr(mysql, "LEASE_S", 2)
+    monkeypatch.setattr(mysql, "RENEW_S", 0.1)
+    with contextlib.closing(server.open("dumped")) as engine, ThreadPoolExecutor(2) as threads:
+        engine.write([(b"row", b"old")])
+        with server.connect() as backup:
+            backup.query("LOCK TABLES dumped.records READ")  # as mysqldump does
+            writing = threads.submit(engine.write, [(b"row", b"new")])
+            time.sleep(mysql.LEASE_S + 0.5)
+            assert threads.submit(engine.get, [b"row"]).result(20) == [b"old"]
+        writing.result()
+
+
+def test_a_write_waits_for_as_long_as_the_server_has_the_lease(server, monkeypatch, caplog):
+    monkeypatch.setattr(mysql, "SILENT_S", 2)
+    with contextlib.closing(server.open("dumped")) as engine, ThreadPoolExecutor(1) as threads:
+        with server.connect() as backup:
+            backup.query("LOCK TABLES dumped.records READ")
+            writing = threads.submit(engine.write, [(b"row", b"new")])
+            wait_for(lambda: writing.done() or caplog.text.count("still waiting") > 1, 30)
+        writing.result()
+        holder = psutil.Process(engine._lease.pid)
+        holder.suspend()  # like a connection whose packets are dropped
+        server.kill_lease("dumped")
+        with pytest.raises(ConnectionError, match="released its lock"):
+            engine.write([(b"row", b"late")])
+        holder.resume()
 
 
 def test_a_store_that_loses_its_lease_exits_and_notices_that_another_used_the_database(server, tmp_path):
