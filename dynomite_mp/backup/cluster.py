@@ -7,10 +7,11 @@ Invariant: the clock of the command's machine never decides what has expired. `C
 
 import base64
 import json
+import logging
 import ssl
 import statistics
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
@@ -23,6 +24,8 @@ from dynomite_mp.config.values import Address
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import Destination, http_exchange
 
+log = logging.getLogger(__name__)
+
 ANSWER_S: Final = 10.0
 ASKED_AT_ONCE: Final = 16
 HINT_BY_STATUS: Final = {
@@ -33,6 +36,10 @@ HINT_BY_STATUS: Final = {
 
 Report = dict[str, Any]
 """A node's answer to /backup/node."""
+
+
+class UnknownRoute(BackupError):
+    """The node runs an earlier release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +102,7 @@ class Cluster:
             raise BackupError(errors[0].detail, errors[0].hint or "name a running node with --node or --conf")
         answers.sort(key=lambda one: (one[0] not in access.admins, one[1].get("is_outside", False)))
         first, self.settings = answers[0]
+        self.contact_admin = first
         self.known_as = Identity.of_report(self.settings, first.address.host)
         check_configured(access.expected, self.known_as, first.address)
         for admin, report in answers:
@@ -220,6 +228,33 @@ class Cluster:
         """Return why the node may be missing acknowledged writes, or "". Raise BackupError if it does not say."""
         return doubt_in(admin_document(self._access, self._admin(member), "GET", "/health/cluster"))
 
+    def check_fallback(self, member: Member, consistency: str) -> None:
+        """Refuse to continue a listing in a stale rack. At DC_ONE, its node would list what it has."""
+        if consistency == "DC_ONE" and member.rack != self.contact.rack and (why := self.doubt(member)):
+            raise Unavailable(f"{member.address} may not list all keys: {why}")
+
+    def positions(self, members: Collection[Member]) -> dict[str, Report]:
+        """Return the log positions of the nodes that answer, by node id.
+
+        The contact node asks its peers. Those of `members` that it does not reach are asked at their own admin ports.
+        """
+
+        def ask(member: Member) -> dict[str, Report]:
+            try:
+                self.report(member)  # another cluster's node may listen at a discovered address
+                return dict(admin_document(self._access, self._admin(member), "GET", "/backup/positions"))
+            except UnknownRoute:
+                return {member.id: {}}
+            except BackupError as error:
+                log.debug("%s gives no positions: %s", member.address, error)
+                return {}
+
+        found = ask(self.contact)
+        with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+            for more in pool.map(ask, [one for one in members if one.id not in found and one != self.contact]):
+                found |= more
+        return found
+
     def remote_doubt(self) -> str:
         """Return why another datacenter may have keys that the contact node's does not, or ""."""
         if len(self.neighbours()) == len(self.members):
@@ -242,7 +277,7 @@ class Cluster:
     def open_datastore(self, member: Member) -> Connection:
         """Return a read-only connection to the node's datastore."""
         admin = self._admin(member)
-        headers = {"Host": "localhost", "Connection": "upgrade", "Upgrade": "datastore", **_login(self._access)}
+        headers = {"Host": "localhost", "Connection": "upgrade", "Upgrade": "datastore", **login_headers(self._access)}
         head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         connection = Connection(f"the datastore of {member.address}", open_socket(_name(admin), admin))
         with connection.closed_on_error():
@@ -299,7 +334,7 @@ def _monotonic_ms() -> int:
     return time.monotonic_ns() // 1_000_000
 
 
-def _login(access: Access) -> dict[str, str]:
+def login_headers(access: Access) -> dict[str, str]:
     if access.token:
         return {"Authorization": f"Bearer {access.token}"}
     login = base64.b64encode(f"{access.user or ''}:{access.password}".encode()).decode()
@@ -311,7 +346,7 @@ def admin_document(access: Access, admin: Destination, method: str, path: str) -
     sock = open_socket(_name(admin), admin)
     sock.settimeout(ANSWER_S)
     try:
-        status, body = http_exchange(sock, method, path, _login(access))
+        status, body = http_exchange(sock, method, path, login_headers(access))
     except OSError as error:
         raise Unavailable(f"{_name(admin)} gives no HTTP answer ({type(error).__name__})") from None
     if status != 200 or not body.startswith(b"{"):
@@ -329,4 +364,5 @@ def _name(admin: Destination) -> str:
 
 def _refusal(admin: Destination, status: int, body: bytes) -> BackupError:
     detail = f"{_name(admin)} answers {status}: {body[:300].decode(errors='replace').strip()}"
-    return Unavailable(detail) if status >= 500 else BackupError(detail, HINT_BY_STATUS.get(status, ""))
+    kind = UnknownRoute if status == 404 else BackupError
+    return Unavailable(detail) if status >= 500 else kind(detail, HINT_BY_STATUS.get(status, ""))

@@ -27,6 +27,7 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.location import Location, LocationError
 from dynomite_mp.backup.manifest import FORMAT, BackupFile, Manifest, Ranges, check_name, write_manifest
 from dynomite_mp.backup.progress import Progress
+from dynomite_mp.backup.proof import Proof
 from dynomite_mp.backup.rdb_file import Batch, RdbWriter, compressed, header_of, read_batches
 from dynomite_mp.backup.replica import PsyncRefused, Replica
 from dynomite_mp.backup.servers import Clock, Memcached, RedisServer, fetched
@@ -138,6 +139,7 @@ class Creation:
             known = ", ".join(sorted({f"{member.datacenter}/{member.rack}" for member in cluster.members}))
             raise BackupError(f"there is no rack {datacenter}/{options.rack or '*'}", f"the cluster has {known}")
         self._failed: dict[Member, str] = {}
+        self._proof = Proof(cluster, datacenter, progress)
         self._numbers = itertools.count()
         self._earlier_notes = len(progress.notes)
         settings = cluster.settings
@@ -236,7 +238,9 @@ class Creation:
         stale, asked = objections(reports), set[Member]()
         while unasked := (sources := self._best(ranges, reports, stale)).keys() - asked - stale.keys():
             stale |= doubts(self._cluster, unasked)
+            stale |= self._proof.stale(unasked - stale.keys())
             asked |= unasked
+        self._note_other_racks(sources, stale | self._unusable(reports))
         for member in sources.keys() & stale.keys():
             self._progress.note(f"the keys of {member.address} may be stale: {stale[member]}")
         is_split = len(self._members) > len({member.rack for member in self._members})
@@ -248,13 +252,20 @@ class Creation:
         self.reports = {m: one for m, one in reports.items() if m in sources and isinstance(one, dict)} | self.reports
         return sources, stale
 
+    def _note_other_racks(self, sources: Collection[Member], reasons: Mapping[Member, str]) -> None:
+        if (rack := self._options.rack) and (others := sorted({one.rack for one in sources} - {rack})):
+            why = (f"{one.address}: {reasons[one]}" for one in self._members if one.rack == rack and one in reasons)
+            self._progress.note(f"reading {', '.join(others)} instead of the rack {rack} ({'; '.join(why)})")
+
+    def _unusable(self, reports: Mapping[Member, Report | BackupError]) -> dict[Member, str]:
+        found = {m: self._misfit(m, one) if isinstance(one, dict) else str(one) for m, one in reports.items()}
+        return {member: why for member, why in found.items() if why} | self._failed
+
     def _best(
         self, ranges: Ranges, reports: Mapping[Member, Report | BackupError], stale: dict[Member, str]
     ) -> dict[Member, Ranges]:
         """Prefer the rack that was asked for, then whole healthy racks, then the contact node's."""
-        unusable = {member: str(report) for member, report in reports.items() if isinstance(report, BackupError)}
-        unusable |= {m: why for m, one in reports.items() if isinstance(one, dict) and (why := self._misfit(m, one))}
-        unusable |= self._failed | ({} if self._options.allows_stale else stale)
+        unusable = self._unusable(reports) | ({} if self._options.allows_stale else stale)
         troubled = {member.rack for member in self._members if member in unusable or member in stale}
         ranks: dict[Member, tuple[object, ...]] = {
             m: (

@@ -1,7 +1,7 @@
-"""Decides whether a node has every acknowledged write, from its own answer to /health/cluster.
+"""Finds reasons why a node may be missing writes, in its own answer to /health/cluster.
 
-For that answer the node asks all others at that moment. So a network partition shows at once, also if the node still
-believes that it follows a leader.
+The roles and lags in that answer are up to a second old. So they can rule a node out, but only backup.barrier proves
+that a node is current.
 """
 
 from collections.abc import Mapping

@@ -98,7 +98,7 @@ class Importer:
     def _refuse_unknown_datastores(self) -> None:
         """A node that is down cannot name its datastore, whose stale keys must not overwrite the cluster's."""
         unknown = [member.address for member, one in self._datastores.items() if not one.ids]
-        if not (unknown and (self._options.replaces or self._options.merges) and self._loader.first_key()):
+        if not (unknown and (self._options.merges or (self._options.replaces and self._loader.first_key()))):
             return
         known_ids = {name for one in self._datastores.values() for name in one.ids}
         for source in self._sources:
@@ -206,7 +206,8 @@ class Importer:
                 ]
                 if self._options.merges:
                     parts = [replace(part, before_writing=note_imported) for part in parts]
-                if self._loader.first_key() and (self._options.replaces or not checkpoint.has_begun):
+                may_have_keys = self._options.merges or self._loader.first_key()
+                if may_have_keys and (self._options.replaces or not checkpoint.has_begun):
                     self._check_source_rights()
                 self._loader.load(parts, checkpoint)
                 for (source, spool), part in zip(pairs, parts, strict=True):

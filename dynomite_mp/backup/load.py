@@ -24,7 +24,7 @@ from dynomite_mp.backup.key_set import KeySet
 from dynomite_mp.backup.manifest import FILE_NAME, MANIFEST
 from dynomite_mp.backup.progress import Problems, Progress
 from dynomite_mp.backup.rdb_file import Batch, file_pieces, read_batches
-from dynomite_mp.backup.rehearsal import Rehearsal, await_datacenters, check_empty_listing, check_listing
+from dynomite_mp.backup.rehearsal import Rehearsal, check_listing
 from dynomite_mp.backup.sample import Sample, most_lasting
 from dynomite_mp.backup.servers import fetched
 from dynomite_mp.backup.target import Tally, Target, without_expired
@@ -139,10 +139,8 @@ class Loader:
         self._evictions = target.cluster.evictions() if options.writes else {}
 
     def _check_listing(self) -> None:
-        if not self.options.merges and (self.options.writes or not self.options.verifies):
-            await_datacenters(self.target, self.progress)
-        if self.options.replaces:
-            check_listing(self.target, self.progress)
+        lists = not self.options.merges and (self.options.writes or not self.options.verifies)
+        self._doubt = check_listing(self.target, self.progress, replaces=self.options.replaces) if lists else None
 
     def _open_checkpoint(self, source: tuple[object, ...]) -> Checkpoint:
         options = self.options
@@ -198,7 +196,8 @@ class Loader:
                 f"the cluster already has keys, such as {repr(found[1][:100])[1:]} in database {found[0]}",
                 "give --replace to delete them first, or --merge to overwrite only those with the same names",
             )
-        check_empty_listing(self.target)
+        if self._doubt:
+            raise self._doubt
 
     def check_databases(self, used: Iterable[int]) -> None:
         if missing := [number for number in self.options.databases(used) if number >= self.target.databases]:
@@ -256,7 +255,7 @@ class Loader:
                 self.progress.advance(len(page))
         if rehearsal.tally.written and not (options.replaces and existing):
             rehearsal.check_room()
-        there, new = f"{existing:,} keys of {self.target.cluster}", f"{rehearsal.tally.written:,}"
+        there, new = f"{existing:,} keys of {self.target.cluster}".removeprefix("0 "), f"{rehearsal.tally.written:,}"
         is_empty = not (rehearsal.tally.written or rehearsal.tally.failed.count)
         if existing and is_empty and options.replaces:
             raise BackupError(
@@ -264,7 +263,7 @@ class Loader:
                 "check the source, or name an earlier backup; to empty the cluster, use FLUSHALL",
             )
         step = f"delete {there}, and write {new}" if options.replaces else f"write {new} keys over the {there}"
-        return rehearsal.tally, step if existing else ""
+        return rehearsal.tally, step if existing or options.merges else ""
 
     def _contents(self, parts: Sequence[Part]) -> tuple[Iterator[Batch], Iterator[bytes]]:
         """Return the selected entries, and the libraries, which are known after the last entry."""
@@ -295,8 +294,9 @@ class Loader:
             Rehearsal(self.target, verifies=False)  # tests the quorum of every shard
 
     def check_cluster(self, batches: Iterable[Batch], libraries: Iterable[bytes]) -> None:
+        self._check_listing()
         self.refuse_keys(found := self.first_key())  # clients may have begun to write while the source was read
-        if found:
+        if found or self.options.merges:  # a merge accepts a stale node, whose empty listing proves nothing
             self._check_and_confirm(batches, libraries)
 
     def prepare_cluster(self, checkpoint: Checkpoint) -> None:

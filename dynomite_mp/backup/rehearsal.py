@@ -24,8 +24,9 @@ from dynomite_mp.backup.cluster import Member
 from dynomite_mp.backup.connection import Words, is_error
 from dynomite_mp.backup.create import doubts
 from dynomite_mp.backup.progress import Problems, Progress
+from dynomite_mp.backup.proof import Proof
 from dynomite_mp.backup.rdb_file import Batch, version_of
-from dynomite_mp.backup.target import RedisTarget, Tally, Target
+from dynomite_mp.backup.target import MemcachedTarget, RedisTarget, Tally, Target
 from dynomite_mp.errors import BackupError, StoreError
 from dynomite_mp.membership.continuum import Continuum
 from dynomite_mp.protocol.redis.snapshot import RdbEntry
@@ -48,44 +49,50 @@ def _owners(members: Sequence[Member], tokens: Sequence[int]) -> list[tuple[Memb
     return [tuple(rack[ring.owner(token)] for rack, ring in rings) for token in tokens]
 
 
-def await_datacenters(target: Target, progress: Progress) -> None:
-    """Wait until the target can list the writes that other datacenters have queued so far."""
+def _await_datacenters(target: Target, progress: Progress) -> None:
+    """Wait for the writes that other datacenters report as queued. Under fan-out, no position shows them."""
     begun_s = time.monotonic()
     while name := target.cluster.awaited_datacenter((time.monotonic() - begun_s) * 1000):
         progress.note(f"waiting for the writes of the datacenter {name}")
         time.sleep(POLL_S)
 
 
-def check_listing(target: Target, progress: Progress) -> None:
-    """Check that the target lists all keys of the cluster, because --replace deletes only the listed ones."""
+def _stale_listing(target: Target, progress: Progress) -> str:
     cluster = target.cluster
-    if why := cluster.remote_doubt():
+    proof = Proof(cluster, cluster.contact.datacenter, progress)
+    if target.consistency != "DC_ONE" and not cluster.is_memcached:
+        return proof.obstacle(reads_by_quorum=True)
+    if isinstance(target, MemcachedTarget):
+        stale = doubts(cluster, rack := target.listed_rack())
+    else:
+        rack = [one for one in cluster.neighbours() if one.rack == cluster.contact.rack]
+        stale = doubts(cluster, [cluster.contact])  # the other admin ports may listen on loopback
+    return "; ".join(f"{one.address}: {why}" for one, why in (stale or proof.stale(rack)).items())
+
+
+def check_listing(target: Target, progress: Progress, *, replaces: bool) -> BackupError | None:
+    """Wait until a listing has all acknowledged keys. If that fails, return the error for an empty listing.
+
+    With `replaces`, raise an error instead, because only listed keys are deleted.
+    """
+    cluster = target.cluster
+    if len(cluster.members) == 1:
+        return None
+    _await_datacenters(target, progress)
+    if (why := cluster.remote_doubt()) and replaces:
         raise BackupError(
             f"{cluster.contact.address}: {why}, so --replace would leave the keys that only that datacenter has",
             "start or reconnect its nodes, or remove them with `topology apply --lost`, or use FLUSHALL instead",
         )
-    if cluster.is_memcached or target.consistency != "DC_ONE":
-        return  # the listing itself uses only current replicas
-    stale = doubts(cluster, cluster.neighbours())
-    if cluster.contact in stale:
-        risk = f"--replace cannot delete the keys that {cluster.contact.address} is missing: {stale[cluster.contact]}"
-        if racks := {one.rack for one in cluster.neighbours()} - {one.rack for one in stale}:
-            raise BackupError(risk, f"name a node of the rack {min(racks)}, which is in sync")
-        progress.note(risk)
-
-
-def check_empty_listing(target: Target) -> None:
-    """Check that an empty listing shows an empty cluster, because a transfer would overwrite the unlisted keys."""
-    cluster = target.cluster
-    why = cluster.remote_doubt()
-    lists_by_quorum = target.consistency != "DC_ONE" and not cluster.is_memcached
-    if not (why or lists_by_quorum) and len(cluster.members) > 1:
-        why = cluster.doubt(cluster.contact)
-    if why:
+    if not (why := why or _stale_listing(target, progress)):
+        return None
+    risk = f"the cluster may have keys that {cluster.contact.address} cannot list ({why})"
+    if replaces:
         raise BackupError(
-            f"the cluster may have keys that {cluster.contact.address} cannot list: {why}",
-            "name a node that is in sync, or give --merge to overwrite any keys with the same names",
+            f"{risk}, and --replace would leave them",
+            "name a node that is in sync, or reconnect the other nodes, or remove them with `topology apply --lost`",
         )
+    return BackupError(risk, "name a node that is in sync, or give --merge to overwrite any keys with the same names")
 
 
 class Rehearsal:

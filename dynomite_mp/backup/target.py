@@ -389,12 +389,14 @@ class RedisTarget(Target):
 
     def _keys_at(self, member: Member, ranges: Ranges, pattern: bytes | None) -> Iterator[bytes]:
         """At a quorum level, a partitioned node refuses to list its keys."""
+        self.cluster.check_fallback(member, self.consistency)
         is_wanted = KeysIn(self.cluster.settings["hash"], self._hash_tag, [(first, last) for first, last in ranges])
         with self.cluster.open_client(member) as connection:
             connection.call("dyno_config:conn_consistency", self.consistency)
             yield from filter(is_wanted, RedisServer(connection).keys(0, pattern))
 
     def _page(self, database: int, cursor: bytes, pattern: bytes | None) -> tuple[bytes, list[bytes]]:
+        self.cluster.check_fallback(self._member, self.consistency)
         return self._server.page(database, cursor, pattern)
 
     def fetch(self, database: int, keys: Sequence[bytes]) -> Batch:
@@ -466,13 +468,13 @@ class MemcachedTarget(Target):
         members = self.cluster.members
         current = set(members) - doubts(self.cluster, members).keys() if len(members) > 1 else set()
         with KeySet() as keys:
-            for member in current.union(self._current_rack()):
+            for member in current.union(self.listed_rack()):
                 with self.cluster.open_datastore(member) as connection:
                     keys.update(filter(patterns.compiled(pattern or b"*").fullmatch, Memcached(connection).keys(0)))
             self._check_topology()
             yield from keys
 
-    def _current_rack(self) -> list[Member]:
+    def listed_rack(self) -> list[Member]:
         """Return a rack that has all acknowledged writes. If none can show that, return the one that is written to."""
         members = self.cluster.neighbours()
         names = dict.fromkeys(member.rack for member in (self._member, *members))

@@ -58,7 +58,7 @@ def summary_text(row: dict[str, Any]) -> str:
 @cluster_options
 @click.option("--name", help="Name of the backup. Default: the time in UTC.")
 @click.option("--datacenter", help="Read this datacenter. Default: that of the contacted node.")
-@click.option("--rack", help="Prefer this rack. Another one is read where it fails.")
+@click.option("--rack", help="Prefer this rack. If it is stale or fails, a note names the rack that is read.")
 @click.option("--allow-stale", is_flag=True, help="If necessary, read a node that may be missing writes.")
 @click.option(
     "--pause", is_flag=True, help="Pause writes until all snapshots have begun, so that they are of one moment."

@@ -173,7 +173,7 @@ def show_up(made: "LocalCluster", seconds: float, where: str) -> None:
 @yes_option
 def resize(directory: Path | None, yes: bool, **options: Any) -> None:
     """Add and remove nodes of the running cluster, and move their keys."""
-    from dynomite_mp.cli.console import load
+    from dynomite_mp.cli.contact import contact_of
     from dynomite_mp.cli.topology import apply_change, changes_text, cluster_name, follow
     from dynomite_mp.local_cluster.cluster import LocalCluster, check_deletable
 
@@ -187,18 +187,18 @@ def resize(directory: Path | None, yes: bool, **options: Any) -> None:
         assert layout is not None
         names = {place.name for place in layout.places()}
         contact = next((node for node in made.nodes if node.name in names), made.nodes[0])
-        config = load(str(contact.conf_path))
+        admin = contact_of({"conf": str(contact.conf_path)})
         if dropped := [node for node in made.nodes if node.name not in names]:
             check_deletable(dropped)
             confirm(f"remove and delete {', '.join(node.name for node in dropped)} in {made.directory}", is_agreed=yes)
-        cluster_name(config)
+        cluster_name(admin)
         # During an earlier change, a node that has left the map may still have the last copy of its keys.
-        members = {row["address"] for row in follow(config, 0, quiet=False)["nodes"]}
+        members = {row["address"] for row in follow(admin, 0, quiet=False)["nodes"]}
         made.add_nodes(layout, contact)
         added = [node.peer_address for node in made.nodes if node.name in names and node.peer_address not in members]
         removed = [node.peer_address for node in made.nodes if node.name not in names and node.peer_address in members]
         if added or removed:
-            apply_change(config, changes_text(add=added, remove=removed))
+            apply_change(admin, changes_text(add=added, remove=removed))
         made.drop_nodes(layout)
     click.echo(f"the cluster has {layout.node_count} nodes: {layout}")
 

@@ -9,7 +9,8 @@ from urllib.parse import quote
 
 import click
 
-from dynomite_mp.cli.console import conf_option, confirm, fail, load, yes_option
+from dynomite_mp.cli.console import cluster_options, confirm, fail, load, yes_option
+from dynomite_mp.cli.contact import Contact, contact_of
 from dynomite_mp.cli.topology import cluster_name, request
 from dynomite_mp.enums import ExitCode
 from dynomite_mp.errors import DynomiteError
@@ -30,7 +31,7 @@ Document = dict[str, Any]
 
 
 @click.command()
-@conf_option
+@cluster_options
 @click.option("--lost", metavar="NODES", multiple=True,
               help="Stop waiting for these nodes, given as HOST or HOST:PORT with commas between them.")  # fmt: skip
 @click.option("--elect", metavar="NODE", help="Prefer this node's keys in the shards that offer it as a choice.")
@@ -43,48 +44,55 @@ Document = dict[str, Any]
 @click.option("--wait", "wait_s", default=30.0, show_default=True, metavar="SECONDS", help="How long to wait.")
 @yes_option
 def recover(
-    conf: str | None, lost: tuple[str, ...], elect: str | None, accept_loss: bool, restored: bool, as_json: bool,
-    moved: bool, wait_s: float, yes: bool,
+    lost: tuple[str, ...], elect: str | None, accept_loss: bool, restored: bool, as_json: bool,
+    moved: bool, wait_s: float, yes: bool, **options: Any,
 ) -> None:  # fmt: skip
     """Show stuck shards and topology changes, what they wait for, and what each choice gives up. Then choose."""
     if not all(name.strip() for nodes in (*lost, elect) if nodes is not None for name in nodes.split(",")):
         raise click.UsageError("the name of a node is empty; give HOST or HOST:PORT")
     if sum(map(bool, (lost, elect, accept_loss, restored, moved))) > 1:
         raise click.UsageError("give only one of --lost, --elect, --accept-loss, --restored and --moved")
-    config = load(conf)
+    if options["nodes"] and (restored or moved):
+        raise click.UsageError("--restored and --moved change this machine's data_dir, so give --conf without --node")
     if restored:
-        _mark_restored(config)
+        _mark_restored(load(options["conf"]))
         return
     if moved:
-        _allow_move(config, is_agreed=yes)
+        _allow_move(load(options["conf"]), is_agreed=yes)
         return
-    name = cluster_name(config)
+    name = cluster_name(contact := contact_of(options))
     if lost or elect:
         verb, nodes = ("lost", ",".join(lost)) if lost else ("elect", elect or "")
         path = f"{verb}/{quote(nodes, safe=',:')}"
-        named = set(request(config, "GET", f"/recover/check/{path}")["nodes"])
+        named = set(request(contact, "GET", f"/recover/check/{path}")["nodes"])
         step = f"give up the writes that only {nodes} has" if lost else f"replace the other replicas' keys by {nodes}'s"
-        _tell_losses(request(config, "GET", "/recover"), f"--{verb}", named)
-        confirm(f"{step} in {name}", is_agreed=yes)
-        request(config, "POST", f"/recover/{path}")
-        _await(config, wait_s, lambda state: _has_taken(state, verb, named))
+        _confirm_losses(contact, f"--{verb}", named, f"{step} in {name}", is_agreed=yes)
+        request(contact, "POST", f"/recover/{path}")
+        _await(contact, wait_s, lambda state: _has_taken(state, verb, named))
     elif accept_loss:
-        if _tell_losses(request(config, "GET", "/recover"), "--accept-loss", set()):
-            confirm(f"delete the former owners' copies of the moved keys in {name}", is_agreed=yes)
-        request(config, "POST", "/recover/accept-loss")
-        _await(config, wait_s, lambda state: not state["lost_writes"])
-    state = request(config, "GET", "/recover")
+        if _losses(request(contact, "GET", "/recover"), "--accept-loss", set()):
+            step = f"delete the former owners' copies of the moved keys in {name}"
+            _confirm_losses(contact, "--accept-loss", set(), step, is_agreed=yes)
+        request(contact, "POST", "/recover/accept-loss")
+        _await(contact, wait_s, lambda state: not state["lost_writes"])
+    state = request(contact, "GET", "/recover")
     click.echo(json.dumps(state) if as_json else state_text(state))
 
 
-def _tell_losses(state: Document, option: str, nodes: set[str]) -> bool:
-    """Print what that choice gives up, in the shards and in a topology change. Return whether there is anything."""
+def _losses(state: Document, option: str, nodes: set[str]) -> set[str]:
+    """Return what that choice gives up, in the shards and in a topology change."""
     waits = filter(None, (state.get("change"), *state["stuck"]))
     choices = (choice for stuck in waits for choice in stuck["choices"] if choice["option"] == option)
-    texts = sorted({one["gives_up"] for one in choices if not one["nodes"] or nodes.intersection(one["nodes"])})
-    for text in texts:
+    return {one["gives_up"] for one in choices if not one["nodes"] or nodes.intersection(one["nodes"])}
+
+
+def _confirm_losses(contact: Contact, option: str, nodes: set[str], step: str, *, is_agreed: bool) -> None:
+    told = _losses(request(contact, "GET", "/recover"), option, nodes)
+    for text in sorted(told):
         click.echo(f"this gives up {text}", err=True)
-    return bool(texts)
+    confirm(step, is_agreed=is_agreed)
+    if not is_agreed and (more := _losses(request(contact, "GET", "/recover"), option, nodes) - told):
+        fail(f"nothing was changed, because it would now give up {min(more)}; run the command again", ExitCode.FAILURE)
 
 
 def _has_taken(state: Document, verb: str, nodes: set[str]) -> bool:
@@ -92,9 +100,9 @@ def _has_taken(state: Document, verb: str, nodes: set[str]) -> bool:
     return all(nodes.isdisjoint(choice["nodes"]) for choice in choices)
 
 
-def _await(config: "Config", wait_s: float, is_done: Callable[[Document], bool]) -> None:
+def _await(contact: Contact, wait_s: float, is_done: Callable[[Document], bool]) -> None:
     end_s = time.monotonic() + wait_s
-    while not is_done(state := request(config, "GET", "/recover")):
+    while not is_done(state := request(contact, "GET", "/recover")):
         if time.monotonic() > end_s:
             fail(f"not every replica has taken the order; run the command again\n{state_text(state)}", ExitCode.FAILURE)
         time.sleep(POLL_S)

@@ -3,18 +3,14 @@
 import json
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 import click
 
-from dynomite_mp.cli.console import confirm, fail, load, yes_option
-from dynomite_mp.cli.repair import RefusedError, ask, cluster_of
+from dynomite_mp.cli.console import cluster_options, confirm, fail, yes_option
+from dynomite_mp.cli.contact import Contact, RefusedError, ask, cluster_of, contact_of
 from dynomite_mp.enums import ExitCode
-from dynomite_mp.errors import ConfigError
-
-if TYPE_CHECKING:
-    from dynomite_mp.config.reading import Config
 
 POLL_S = 0.1
 PROGRESS_S = 1.0
@@ -23,14 +19,13 @@ MB = 1 << 20
 
 T = TypeVar("T")
 
-conf_option = click.option("--conf", "-c", metavar="FILE", help="Configuration file of any member.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
 def change_options(command: Callable[..., None]) -> Callable[..., None]:
     nodes = "Give a peer address, DATACENTER/RACK or DATACENTER."
     for option in reversed((
-        conf_option,
+        cluster_options,
         click.option("--add", multiple=True, metavar="ADDRESS", help="The peer address of a waiting node, or `all`."),
         click.option("--remove", multiple=True, metavar="NODES", help=f"Running nodes that are to leave. {nodes}"),
         click.option("--lost", multiple=True, metavar="NODES", help=f"Nodes that are dead for good. {nodes}"),
@@ -52,9 +47,9 @@ def topology() -> None:
 
 @topology.command()
 @change_options
-def plan(conf: str | None, as_json: bool, **changes: Any) -> None:
+def plan(as_json: bool, **options: Any) -> None:
     """Show what a change would move, and change nothing."""
-    document = request(load(conf), "POST", f"/topology/plan/{changes_text(**changes)}")
+    document = request(contact_of(options), "POST", f"/topology/plan/{_changes_in(options)}")
     click.echo(json.dumps(document) if as_json else plan_text(document))
 
 
@@ -62,19 +57,19 @@ def plan(conf: str | None, as_json: bool, **changes: Any) -> None:
 @change_options
 @click.option("--no-wait", is_flag=True, help="Return as soon as the change has begun.")
 @yes_option
-def apply(conf: str | None, as_json: bool, no_wait: bool, yes: bool, **changes: Any) -> None:
+def apply(as_json: bool, no_wait: bool, yes: bool, **options: Any) -> None:
     """Make a change, and show its progress. It goes on if this command is interrupted."""
-    config, text = load(conf), changes_text(**changes)
-    if changes["remove"] or changes["lost"]:
-        confirm_removal(config, text, is_agreed=yes)
-    apply_change(config, text, as_json=as_json, waits=not no_wait)
+    contact, text = contact_of(options), _changes_in(options)
+    if options["remove"] or options["lost"]:
+        confirm_removal(contact, text, is_agreed=yes)
+    apply_change(contact, text, as_json=as_json, waits=not no_wait)
 
 
-def confirm_removal(config: "Config", changes: str, *, is_agreed: bool) -> None:
+def confirm_removal(contact: Contact, changes: str, *, is_agreed: bool) -> None:
     def leaving(plan: dict[str, Any]) -> str:
         return ", ".join(row["address"] for row in plan["nodes"] if row["action"] in ("leaves", "lost"))
 
-    planned = request(config, "POST", f"/topology/plan/{changes}")
+    planned = request(contact, "POST", f"/topology/plan/{changes}")
     if not planned.get("changes"):
         return
     if planned.get("refusal"):  # the cause may end before the order arrives, which nobody has confirmed
@@ -82,27 +77,31 @@ def confirm_removal(config: "Config", changes: str, *, is_agreed: bool) -> None:
     keys = f", which has about {planned['keys']:,} keys" if "keys" in planned else ""
     for warning in planned["warnings"]:
         click.echo(f"warning: {warning}", err=True)
-    confirm(f"remove {leaving(planned)} from {cluster_name(config)}{keys}", is_agreed=is_agreed)
-    if not is_agreed and leaving(request(config, "POST", f"/topology/plan/{changes}")) != leaving(planned):
+    confirm(f"remove {leaving(planned)} from {cluster_name(contact)}{keys}", is_agreed=is_agreed)
+    if not is_agreed and leaving(request(contact, "POST", f"/topology/plan/{changes}")) != leaving(planned):
         fail("nothing was changed, because other nodes would leave now; run the command again", ExitCode.FAILURE)
 
 
 @topology.command()
-@conf_option
+@cluster_options
 @json_option
-def status(conf: str | None, as_json: bool) -> None:
+def status(as_json: bool, **options: Any) -> None:
     """Show the cluster map, the progress of a change, and the nodes that wait to be added."""
-    cluster_name(config := load(conf))
-    document = request(config, "GET", "/topology")
+    cluster_name(contact := contact_of(options))
+    document = request(contact, "GET", "/topology")
     click.echo(json.dumps(document) if as_json else status_text(document))
 
 
 @topology.command()
-@conf_option
-def abort(conf: str | None) -> None:
+@cluster_options
+def abort(**options: Any) -> None:
     """End the change that is under way, and delete the copies that it has made."""
-    request(load(conf), "POST", "/topology/abort")
+    request(contact_of(options), "POST", "/topology/abort")
     click.echo("the change is aborted")
+
+
+def _changes_in(options: dict[str, Any]) -> str:
+    return changes_text(options["add"], options["remove"], options["lost"], options["rebalance"], options["rate"])
 
 
 def changes_text(
@@ -116,29 +115,29 @@ def changes_text(
     return quote(",".join(parts if rate is None else [*parts, f"rate={rate}"]), safe="=,:")
 
 
-def request(config: "Config", method: str, path: str) -> Any:
-    return answered(config, lambda: ask(config, method, path))
+def request(contact: Contact, method: str, path: str) -> Any:
+    return answered(contact, lambda: ask(contact, method, path))
 
 
-def cluster_name(config: "Config") -> str:
-    return answered(config, lambda: cluster_of(config))
+def cluster_name(contact: Contact) -> str:
+    return answered(contact, lambda: cluster_of(contact))
 
 
-def answered(config: "Config", question: Callable[[], T]) -> T:
+def answered(contact: Contact, question: Callable[[], T]) -> T:
     try:
         return question()
     except OSError as error:
-        fail(f"no answer at {config.stats_listen}: {error}", ExitCode.NOT_RUNNING)
-    except (RefusedError, ConfigError) as error:
+        fail(f"no answer at {contact.admin.address}: {error}", ExitCode.NOT_RUNNING)
+    except RefusedError as error:
         fail(str(error), ExitCode.FAILURE)
 
 
-def apply_change(config: "Config", changes: str, *, as_json: bool = False, waits: bool = True) -> None:
-    began_s, planned = time.monotonic(), request(config, "POST", f"/topology/apply/{changes}")
+def apply_change(contact: Contact, changes: str, *, as_json: bool = False, waits: bool = True) -> None:
+    began_s, planned = time.monotonic(), request(contact, "POST", f"/topology/apply/{changes}")
     click.echo(json.dumps(planned) if as_json else plan_text(planned))
     if not (waits and planned["changes"]):
         return
-    ended = follow(config, sum(row["copies_keys"] for row in planned["nodes"]), quiet=as_json)
+    ended = follow(contact, sum(row["copies_keys"] for row in planned["nodes"]), quiet=as_json)
     wanted = {row["address"]: row["tokens"] for row in planned["nodes"] if row["tokens"]}
     if {row["address"]: row["tokens"] for row in ended["nodes"]} != wanted:
         fail("the change has been aborted", ExitCode.FAILURE)
@@ -148,16 +147,16 @@ def apply_change(config: "Config", changes: str, *, as_json: bool = False, waits
             click.echo(f"{row['address']} has left and can be stopped")
 
 
-def follow(config: "Config", keys: int, *, quiet: bool) -> Any:
+def follow(contact: Contact, keys: int, *, quiet: bool) -> Any:
     """Returns the status after the change. Prints a line whenever there is something new."""
     shown, shown_s, answered_s = "", 0.0, time.monotonic()
     while True:
         time.sleep(POLL_S)
         try:
-            document = ask(config, "GET", "/topology")
+            document = ask(contact, "GET", "/topology")
         except (OSError, RefusedError) as error:
             if time.monotonic() > answered_s + ABSENT_S:
-                fail(f"no answer at {config.stats_listen}: {error}; the change goes on", ExitCode.NOT_RUNNING)
+                fail(f"no answer at {contact.admin.address}: {error}; the change goes on", ExitCode.NOT_RUNNING)
             continue
         if document["state"] == "stable":
             return document

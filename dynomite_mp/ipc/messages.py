@@ -154,7 +154,7 @@ _ROWS = (
         "admin > io",
         ("request_id", "verb", "changes"),
         1,
-        "an operator's plan, apply, status or abort, for the first io worker",
+        "an operator's plan, apply, status or abort, or a request about the log, for the first io worker",
     ),
     Message(
         TOPOLOGY_ANSWER,

@@ -25,6 +25,11 @@ class Location(NamedTuple):
     port: int = 0
     directory: str = ""
     """The inode and birth time of data_dir, which no copy of the files has."""
+    mount: str = ""
+    """The kernel's boot id and the device of data_dir. A disk image keeps the inodes, but not these."""
+
+    def has_same_files(self, other: "Location") -> bool:
+        return bool(self.mount) and (self.directory, self.mount) == (other.directory, other.mount)
 
     def has_other_address(self, other: "Location") -> bool:
         return bool(self.host and other.host) and (self.host, self.port) != (other.host, other.port)

@@ -5,6 +5,7 @@ asked, so a node that is down delays no survey. metrics.findings judges the resu
 """
 
 import asyncio
+import json
 import shutil
 import time
 from collections.abc import Callable
@@ -28,8 +29,9 @@ from dynomite_mp.workers.admin.datastore_watch import LISTED, DatastoreWatch, Sh
 from dynomite_mp.workers.admin.live_settings import LiveSettings
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.admin.recorder import Recorder
+from dynomite_mp.workers.admin.topology_link import TopologyLink
 from dynomite_mp.workers.base import WorkerContext
-from dynomite_mp.workers.links.report_channel import HEALTH, HISTORY, WITH_KEYS, NoReport, ReportChannel
+from dynomite_mp.workers.links.report_channel import HEALTH, HISTORY, POSITIONS, WITH_KEYS, NoReport, ReportChannel
 
 RELAY_S: Final = 4.0  # longer than the relay's own call
 SKEW_MS_MOST: Final = 1000  # as for the replication log
@@ -43,9 +45,11 @@ class ClusterWatch:
         backups: BackupService,
         settings: LiveSettings,
         replication: WorkerProxy,
+        io: TopologyLink,
         has_log: Callable[[Topology], bool],
     ) -> None:
         self._has_log = has_log
+        self._io = io
         self._context = context
         self._source = source
         self._backups = backups
@@ -105,6 +109,11 @@ class ClusterWatch:
         return KeyLists(tuple(self._source.hot_keys(LISTED)), *self.datastore.big_keys(), *slow)
 
     async def _give(self, _address: str, subject: int) -> bytes:
+        if subject == POSITIONS:
+            status, body = await self._io.ask("log", "positions")
+            if status != 200:
+                raise NoReport(body)
+            return bytes(msgpack.packb({"positions": json.loads(body)}))
         if subject == HISTORY:
             return bytes(msgpack.packb(asdict(self.recorder.history())))
         report = await self.own_report(with_keys=subject == WITH_KEYS)
@@ -113,6 +122,21 @@ class ClusterWatch:
     def _reachable(self, topology: Topology) -> list[Node]:
         unreached = {one.node for one in self._source.report().unreached}
         return [node for node in topology.nodes() if not node.is_local and node_id(node) not in unreached]
+
+    async def positions(self) -> dict[str, Any]:
+        """Callers share no query, because every position must be read after the request has come."""
+        topology = self._source.view.topology
+        nodes = [topology.local, *self._reachable(topology)]
+        answers = zip(nodes, await asyncio.gather(*map(self._ask_positions, nodes)), strict=True)
+        return {node_id(node): one for node, one in answers if one is not None}
+
+    async def _ask_positions(self, node: Node) -> dict[str, Any] | None:
+        """Return None if the node does not answer."""
+        asking = self._give("", POSITIONS) if node.is_local else self.channel.ask(node.address, POSITIONS, RELAY_S)
+        try:
+            return dict(msgpack.unpackb(await asking).get("positions", {}))
+        except NoReport:
+            return None
 
     async def _history(self) -> dict[str, Any]:
         topology = self._source.view.topology

@@ -4,7 +4,7 @@ and returns an `Answer`.
 The table is the only place that names a path: dispatch (`http_server`), `/help` and the documentation derive from it.
 Paths and bodies are those of Netflix Dynomite where it has them; the status codes are real (docs/operations.md).
 
-A verb that changes something takes effect in one way only:
+A verb that changes a setting takes effect in one way only:
 
     admin --COMMAND set--> supervisor --CONTROL set--> every worker, the admin process among them
 
@@ -340,10 +340,12 @@ class RestService:
 
     async def force_election(self, words: Words) -> Answer:
         """Under fan-out, only a stuck switch may be forced. Before the switch, an absent node may be pinned."""
-        cluster = self._source.figures().cluster
-        if not (cluster.replicas or any(why.endswith(STUCK_SWITCH) for why in cluster.fanout)):
+        if any(why.endswith(STUCK_SWITCH) for why in self._source.figures().cluster.fanout):
+            return await self._set("election", "force")
+        if self.ask_topology is None:
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
-        return await self._set("election", "force")
+        status, body = await self.ask_topology("log", "election")
+        return OK if status == 200 else Answer.text(f"{body}\n", status)
 
     async def set_state(self, words: Words) -> Answer:
         wanted = words["state"].upper()
@@ -382,6 +384,10 @@ class RestService:
         assert self._backups is not None
         usage = (await self._watch.datastore.usage.get())[0] if self._watch else None
         return Answer.json(self._backups.report(self._source.view, self._source.figures(), usage))
+
+    async def backup_positions(self, words: Words) -> Answer:
+        assert self._watch is not None
+        return Answer.json(await self._watch.positions())
 
     async def backup_datastore(self, words: Words) -> Answer:
         assert self._backups is not None
@@ -534,6 +540,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         {"verb": "start|stop"},
     ),
     Route("/backup/node", RestService.backup_node, READ_ONLY, "what backup and restore need to know, as JSON"),
+    Route("/backup/positions", RestService.backup_positions, READ_ONLY, "the log positions of all nodes, as JSON"),
     Route(
         "/backup/datastore",
         RestService.backup_datastore,

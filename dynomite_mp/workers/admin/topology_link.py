@@ -1,4 +1,4 @@
-"""Passes the operator's orders about the topology to the first io worker, which holds the cluster map."""
+"""Passes requests about the topology and the log to the first io worker, which holds both."""
 
 import asyncio
 import itertools

@@ -127,7 +127,7 @@ class AdminWorker(Worker):
         restart = partial(self.proxies.supervisor.command, "restart_datastore", request_id=0)
         self._pulse = DatastorePulse(self.context, self._source, restart)
         self._watch = ClusterWatch(
-            self.context, self._source, self._backups, self.settings, self.proxies.replication,
+            self.context, self._source, self._backups, self.settings, self.proxies.replication, self._topology,
             has_log=lambda topology: has_replicas(topology) and not stored_phase.read(self.context.data_dir).fans_out,
         )  # fmt: skip
         self._watch.datastore.start()

@@ -339,7 +339,6 @@ class IoWorker(Worker):
             for link in self._links:
                 link.skip_backoff()
         elif key == "election":
-            self._log.force_election()
             self._mode.force()
         elif key in SETTINGS:
             self.config = replace(self.config, **{key: told(key, value)})
@@ -377,7 +376,8 @@ class IoWorker(Worker):
         self._note_older()
 
     def on_topology_order(self, request_id: int, verb: str, changes: str) -> None:
-        self._moves.take_order(verb, changes, partial(self.proxies.admin.topology_answer, request_id))
+        take = self._log.answer if verb == "log" else self._moves.take_order
+        take(verb, changes, partial(self.proxies.admin.topology_answer, request_id))
 
     def on_replica_reply(self, req_id: int, _dc_index: int, status: int, reply: bytes) -> None:
         """Handle a remote datacenter's result for a request at DC_EACH_SAFE_QUORUM."""

@@ -17,8 +17,8 @@ from dynomite_mp.ipc.proxies import WorkerProxy
 
 log = logging.getLogger(__name__)
 
-HEALTH, WITH_KEYS, HISTORY = range(3)
-"""The subjects of a report. Version 0.3 takes HISTORY for WITH_KEYS."""
+HEALTH, WITH_KEYS, HISTORY, POSITIONS = range(4)
+"""The subjects of a report. Version 0.3 takes the last two for WITH_KEYS."""
 
 
 class NoReport(DynomiteError):

@@ -144,6 +144,13 @@ MISTAKES = [
     ("topology apply --lost {second} --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("topology apply --lost {second} --conf {folder}/no-token.yml", "admin_token"),
     ("topology apply --lost {second} --conf {conf}", "is running, so it is not lost"),
+    ("topology apply --lost {second} {production}", "is running, so it is not lost"),
+    ("topology apply --remove {second} {production} {staging}", "name nodes of one cluster"),
+    ("topology apply --remove {second} {production} --user viewer", "admin_token"),
+    ("recover --lost {second} {production} --conf {folder}/staging.yml", "so it is not lost"),
+    ("recover --moved {production} --conf {conf}", "without --node"),
+    ("home move streams dc2 --force {production} {staging}", "name nodes of one cluster"),
+    ("repair {production} {staging}", "give --node once"),
     ("topology abort --conf {folder}/staging.yml", "--conf is for the cluster of"),
     ("topology abort --conf {folder}/no-token.yml", "admin_token"),
     ("topology abort --conf {folder}/damaged.yml", "damaged.yml"),
@@ -322,6 +329,11 @@ def at_a_terminal(world, line, answer):
 def test_at_a_terminal_a_command_names_its_step_and_asks(world, unchanged, line, step):
     code, shown = at_a_terminal(world, line, b"\n")
     assert code == 1 and re.search(step, shown), shown
+
+
+def test_a_forced_election_without_an_effect_is_refused(world, unchanged):
+    status, body = get(world.node, "/election/force", **TOKEN)
+    assert status == 409 and "nothing was changed" in body
 
 
 def test_at_a_terminal_yes_goes_on(world):

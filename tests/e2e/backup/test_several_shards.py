@@ -66,7 +66,7 @@ def test_a_restore_finds_a_small_shard_without_its_quorum(tmp_path, monkeypatch)
             assert client.sock.recv(100) == b"STORED\r\n"
         succeeds("backup", "create", tmp_path / "backups", *at(contact))
         cluster.nodes[2].stop()
-        assert "has failed" in fails("restore", tmp_path / "backups", "--replace", "--dry-run", *at(contact))
+        assert "has failed" in fails("restore", tmp_path / "backups", "--merge", "--dry-run", *at(contact))
 
 
 def test_flushall_finds_a_shard_without_its_quorum_under_fnv():

@@ -103,7 +103,7 @@ def test_a_clone_without_peers_serves_only_on_the_operators_word(nodes):
 @pytest.mark.parametrize("is_image", [False, True])
 def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
     member, peer, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
-    if is_image:  # it keeps the inodes, so only the member's later start tells
+    if is_image:  # on the same device it keeps the inodes, so only the member's later start tells
         last = last_start(data := clone.directory / "data")
         replace(last, location=last.location._replace(directory=str(identity_of(data)))).write(data)
         seen = peer.log().count(up := f"{member.host}:{PEER_PORT}: up")
@@ -114,6 +114,17 @@ def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
     assert refuses_keys(clone)
     write_at(member.start())
     assert refuses_keys(clone)
+
+
+def test_a_recent_image_on_another_machine_replaces_the_member_only_on_the_operators_word(nodes):
+    _, _, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
+    last = last_start(data := clone.directory / "data")
+    replace(last, location=last.location._replace(directory=str(identity_of(data)), mount="other/1")).write(data)
+    clone.start().logged("has this node's id", 30)
+    assert refuses_keys(clone)
+    clone.stop()
+    assert clone.command("recover", "--moved", "--conf", str(clone.conf_path)).returncode == 0
+    write_at(clone.start())
 
 
 def elsewhere(nodes, node, *, with_disk):

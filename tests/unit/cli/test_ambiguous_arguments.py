@@ -65,7 +65,7 @@ def test_a_refused_purge_deletes_nothing(tmp_path, monkeypatch, names, why):
 def test_a_removal_stops_if_its_nodes_change_during_the_question(tmp_path, monkeypatch):
     plans = ({"changes": True, "warnings": [], "nodes": [{"address": name, "action": "leaves"}]} for name in "ab")
     monkeypatch.setattr("dynomite_mp.cli.topology.request", lambda *_: next(plans))
-    for name in ("load", "cluster_name"):
+    for name in ("contact_of", "cluster_name"):
         monkeypatch.setattr(f"dynomite_mp.cli.topology.{name}", str)
     result = CliRunner().invoke(commands, ["topology", "apply", "--remove", "dc2", "-c", str(tmp_path / "node.yml")])
     assert "other nodes would leave now" in result.output

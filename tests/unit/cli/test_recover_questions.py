@@ -22,7 +22,7 @@ NODE = "10.0.0.2:8101"
 )
 def test_the_question_names_what_a_topology_change_gives_up(monkeypatch, topology, words, gives_up):
     state = {"stuck": [], "declared_lost": [], "lost_writes": [], "change": _change(topology), "nodes": [NODE]}
-    monkeypatch.setattr(recover, "load", lambda _conf: None)
+    monkeypatch.setattr(recover, "contact_of", lambda _options: None)
     monkeypatch.setattr(recover, "cluster_name", lambda _config: "shop")
     monkeypatch.setattr(recover, "request", lambda *_: state)
     result = CliRunner().invoke(commands, ["recover", *words, "--conf", __file__, "--yes"])
@@ -30,6 +30,15 @@ def test_the_question_names_what_a_topology_change_gives_up(monkeypatch, topolog
     loss, question = result.stderr.splitlines()
     assert loss == f"this gives up {gives_up}"
     assert question.startswith("about to ")
+
+
+def test_no_order_is_sent_if_its_loss_grows_during_the_question(monkeypatch):
+    state, change = {"stuck": [], "nodes": [NODE]}, _change({"state": "switching", "unreachable": [NODE]})
+    monkeypatch.setattr(recover, "contact_of", lambda _options: None)
+    monkeypatch.setattr(recover, "cluster_name", lambda _contact: "shop")
+    monkeypatch.setattr(recover, "request", lambda _contact, method, _path: {"GET": state}[method])
+    monkeypatch.setattr(recover, "confirm", lambda *_, **__: state.update(change=change))
+    assert "would now give up" in CliRunner().invoke(commands, ["recover", "--lost", NODE]).stderr
 
 
 @pytest.mark.parametrize("words", [("--lost", ""), ("--lost", f"{NODE},"), ("--elect", "")])

@@ -1,12 +1,15 @@
 """What `status` and /metrics show of the replication log: one row for each replica of each shard."""
 
+from bisect import bisect_left
 from collections.abc import Collection, Mapping
-from typing import Final
+from typing import Any, Final
 
 from dynomite_mp.ipc.bulletin import CATCHING_UP, DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
+from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import place_in
 
 WITHOUT_LOG: Final = "it is connected and sends no heartbeat; check that it has `replication: log` too"
@@ -73,6 +76,35 @@ def lag_rows(node: LogNode) -> tuple[LagRow, ...]:
         entries, sizes, ages = zip((0, 0, 0), *(shipper.lag() for shipper in own), strict=True)
         rows.append(LagRow(name, sum(entries), sum(sizes), max(ages), sum(shipper.sent for shipper in own)))
     return tuple(rows)
+
+
+def positions_of(node: LogNode, datacenter: str) -> dict[str, Any]:
+    """Return this node's part of /backup/positions, which backup.barrier reads."""
+    outboxes = node.outboxes
+    unconfirmed = bisect_left(range(outboxes.serial + 1), True, key=lambda one: not outboxes.is_confirmed(one))
+    return {
+        "datacenter": datacenter,
+        "outbox_last": outboxes.serial,
+        "outbox_confirmed": -1 if any(any(one.outbox.earlier) for one in node.coordinators) else unconfirmed - 1,
+        "has_unmerged": any(one.copy.ballot.unmerged_from for one in node.replicas.values()),
+        "replicas": {name: _replica_positions(one) for name, one in node.replicas.items()},
+    }
+
+
+def _replica_positions(replica: Replica) -> dict[str, Any]:
+    copy, exchange = replica.copy, replica.role.exchange if isinstance(replica.role, Leader) else None
+    is_leader = replica.status().role is Role.LEADER
+    confirmed: dict[str, list[int]] = {}
+    for shipper in exchange.shippers if exchange else ():
+        confirmed.setdefault(shipper.remote.datacenter, []).append(shipper.confirmed if shipper.is_current else 0)
+    return {
+        "members": list(map(node_id_of, replica.shard.members)),
+        "log_id": copy.ballot.log_id,
+        "is_leader": is_leader,
+        "last": copy.log.position_at(copy.log.last),
+        "applied": START if copy.may_miss_keys and not is_leader else copy.position,
+        "delivered": {name: copy.log.position_at(min(entries)) for name, entries in confirmed.items()},
+    }
 
 
 def _role(member: str, status: Status | None, leader: Status | None) -> str:

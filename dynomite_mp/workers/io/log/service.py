@@ -226,10 +226,13 @@ class LogService(LogHost):
         self._limits = self._limits._replace(timeout_ms=timeout_ms)
         self.node.set_limits(self._limits)
 
-    def force_election(self) -> None:
-        for replica in self.node.replicas.values():
+    def force_election(self) -> bool:
+        """Return whether a replica has stored a new decision."""
+        before = {replica: replica.copy.ballot.decision for replica in self.node.replicas.values()}
+        for replica in before:
             replica.force_election()
         self._note_order()
+        return any(replica.copy.ballot.decision != decision for replica, decision in before.items())
 
     def decide(self, verb: str, nodes: Sequence[str]) -> None:
         """Carry out an order of `recover`. `nodes` are node ids."""

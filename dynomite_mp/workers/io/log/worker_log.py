@@ -22,7 +22,7 @@ from dynomite_mp.workers.io.log import disk_notices
 from dynomite_mp.workers.io.log.files import log_directory
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
-from dynomite_mp.workers.io.log.report import lag_rows, recovery_rows
+from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -144,9 +144,17 @@ class WorkerLog:
         if self._service is not None:
             self._service.set_timeout(timeout_ms)
 
-    def force_election(self) -> None:
-        if self._service is not None:
-            self._service.force_election()
+    def answer(self, _verb: str, subject: str, reply: Callable[[int, str], object]) -> None:
+        """Give the admin process the `positions` of this moment, or the outcome of a forced `election`."""
+        service = self._service
+        if subject == "positions":
+            reply(200, json.dumps(positions_of(service.node, self._views.view.topology.local.dc) if service else {}))
+        elif service is None:
+            reply(409, "this node has no replication log; see `replication:`")
+        elif service.force_election():
+            reply(200, "")
+        else:
+            reply(409, "nothing was changed: no shard of this node can use a forced election; see dynomite-mp recover")
 
     async def reload(self, keys: list[bytes], datacenter: str) -> list[bytes]:
         """Takes the values of that other datacenter, or of this one's leaders. Returns the keys that have not come."""
