@@ -19,7 +19,8 @@ Earlier releases do not update ENDS, so a node deletes it if one of them has run
 A file that is shortened under the running server also looks intact, because the server appends behind the gap. But the
 server counts the bytes that it has written. If the files have fewer, an empty file with the prefix GAP marks them until
 a rewrite has replaced them. It is empty so that it fits on a full disk. If the server ends before that comparison,
-append_only_sample.py finds the gap.
+append_only_sample.py finds the gap. With replicas, a broken link between two stored positions is damage too, whenever
+the gap arose (position_chain.py).
 
 Invariants: what remains is the data set as of some complete transaction, so the stored position is true, and the
 replica catches up from it. The bytes that are cut off are kept (checked_files.py).
@@ -37,6 +38,7 @@ from typing import Final
 from dynomite_mp import checked_files, page_cache
 from dynomite_mp.atomic_file import sync_directory
 from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap, has_writes_after
+from dynomite_mp.datastore.position_chain import PositionChain
 from dynomite_mp.datastore.redis.append_only_scan import scan_commands
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
@@ -46,6 +48,8 @@ log = logging.getLogger("dynomite_mp.supervisor")
 FOLDER: Final = "appendonlydir"
 SINGLE_FILE: Final = "appendonly.aof"  # before Redis 7
 MANIFEST: Final = "appendonly.aof.manifest"
+FIRST_BASE: Final = "appendonly.aof.1.base.rdb"
+EMPTY_BYTES_MOST: Final = 128  # such an RDB has no room for a stored position
 ENDS: Final = "ends.json"
 GAP: Final = "gap-in-"
 NAME: Final = re.compile(r"appendonly\.aof\.(\d+)\.(base|incr)\.(rdb|aof)")
@@ -68,9 +72,10 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False, run_
             raise Damaged(f"{unreadable} has an unreadable sector")
         ends, is_current = _noted_ends(directory / FOLDER)
         needs_ends = has_replicas and is_current is False and not syncs_each
+        chain = PositionChain() if has_replicas else None
         while True:
             newest = files.pop(0)  # of those that stay
-            end, is_damaged = _scan(newest, has_replicas)
+            end, is_damaged = _scan(newest, chain)
             if gap := _evidence_of_gap(newest, end, run_id):
                 end, is_damaged = 0, True
             if gap and not has_replicas:
@@ -231,17 +236,20 @@ def _listed(manifest: Path) -> dict[str, tuple[str, int]]:
     return {row[1]: (row[3], int(row[2])) for row in rows if row and row[3] != "h"}
 
 
-def _scan(path: Path, has_replicas: bool) -> tuple[int, bool]:
-    """Return the end of a file's last complete transaction, and whether damage follows it.
+def _scan(path: Path, chain: PositionChain | None) -> tuple[int, bool]:
+    """Return the end of a file's last complete transaction, and whether damage follows it. No `chain`: no replicas.
 
     A MULTI that an earlier release has left open cannot be told from the writes behind it. Only replicas can repair it.
     """
     with _mapped(path) as content:
         if path.suffix == ".rdb":
             _check_snapshot(path, content)
-            return len(content), False
-        begin = _end_of_snapshot(path, content) if bytes(content[:5]) == b"REDIS" else 0
-        end, is_damaged = scan_commands(content[begin:], allows_nesting=not has_replicas)
+            begin = len(content)
+        else:
+            begin = _end_of_snapshot(path, content) if bytes(content[:5]) == b"REDIS" else 0
+        if chain and begin:
+            chain.begin(path, begin, is_from_start=path.name == FIRST_BASE and begin <= EMPTY_BYTES_MOST)
+        end, is_damaged = scan_commands(content[begin:], not chain, chain.accepts if chain else None)
         return begin + end, is_damaged or has_writes_after(path, begin + end)
 
 

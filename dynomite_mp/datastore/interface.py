@@ -154,6 +154,9 @@ class Datastore(Protocol):
     def reading_bytes(self) -> int:
         """The size of the values that `page_values` is reading, if that can block the datastore for long."""
 
+    def link(self) -> bytes:
+        """Return what identifies the last stored record, for the next one to contain. Empty: nothing."""
+
     @property
     def has_room(self) -> bool:
         """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""

@@ -114,7 +114,7 @@ class Copier:
         self._arrived: deque[Arrival] = deque()
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._reloaded: dict[bytes, None] = {}  # since no key was dirty
-        self._functions_need_room = False  # a full datastore has refused the libraries
+        self._functions_need_room = copy.ballot.lacks_functions  # a start tries again after any refusal
 
     @property
     def trouble(self) -> str:
@@ -314,6 +314,7 @@ class Copier:
             copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
         if FUNCTIONS in refused:
+            log.error("shard %s: the function libraries cannot be copied: %s", copy.name, copy.refusal)
             yield from copy.datastore.check()
             self._functions_need_room, refused = not copy.datastore.has_room, [*filter(FUNCTIONS.__ne__, refused)]
         if self._arrived and self._arrived[0].asked is asked:

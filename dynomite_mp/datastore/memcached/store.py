@@ -49,6 +49,9 @@ class MemcacheStore:
         self.is_full = False
         """memcached may refuse a set that a coordinator would acknowledge by itself."""
 
+    def link(self) -> bytes:
+        return b""
+
     @property
     def has_room(self) -> bool:
         return True

@@ -6,7 +6,11 @@ tells a value from the zeros that a power failure has left in its place.
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from libc.stdint cimport int64_t
-from libc.string cimport memchr, strncasecmp
+from libc.string cimport memchr, memcmp, strncasecmp
+
+from dynomite_mp.protocol.log.entries import RESERVED
+
+cdef bytes AOF_RESERVED = RESERVED
 
 cdef enum:
     AOF_SHORT = -1                  # the bytes end within a command
@@ -54,13 +58,29 @@ cdef int64_t aof_command(const char* p, int64_t at, int64_t size, int* nesting) 
     return AOF_INVALID if at >= 0 and count == 0 else at
 
 
-cdef tuple aof_scan(const char* p, int64_t size, bint allows_nesting):
-    cdef int64_t at = 0, whole = 0
+cdef bint aof_is_accepted(const char* p, int64_t at, int64_t size, accepts) except -1:
+    """Pass a complete command to `accepts` if it is a SET of a reserved key."""
+    cdef int64_t count = 0, key, key_length = 0, length = 0
+    at = aof_length(p, at, size, c"*", &count)
+    if count < 3 or strncasecmp(p + at, b"$3\r\nset\r\n", 9) != 0:
+        return True
+    key = aof_length(p, at + 9, size, c"$", &key_length)
+    if key_length < len(AOF_RESERVED) or memcmp(p + key, <const char*>AOF_RESERVED, len(AOF_RESERVED)) != 0:
+        return True
+    at = aof_length(p, key + key_length + 2, size, c"$", &length)
+    return accepts(p[key:key + key_length], p[at:at + length])
+
+
+cdef tuple aof_scan(const char* p, int64_t size, bint allows_nesting, accepts):
+    cdef int64_t at = 0, whole = 0, begin
     cdef int nesting = 0
     while size and p[size - 1] == 0:
         size -= 1
     while 0 <= at < size:
+        begin = at
         at = aof_command(p, at, size, &nesting)
+        if at >= 0 and accepts is not None and not aof_is_accepted(p, begin, size, accepts):
+            return whole, True
         if nesting > 1 and not allows_nesting:
             return whole, True
         if at >= 0 and not nesting:
@@ -68,10 +88,10 @@ cdef tuple aof_scan(const char* p, int64_t size, bint allows_nesting):
     return whole, at == AOF_INVALID
 
 
-def scan_commands(content, bint allows_nesting):
+def scan_commands(content, bint allows_nesting, accepts):
     cdef Py_buffer view
     PyObject_GetBuffer(content, &view, PyBUF_SIMPLE)
     try:
-        return aof_scan(<const char*>view.buf, view.len, allows_nesting)
+        return aof_scan(<const char*>view.buf, view.len, allows_nesting, accepts)
     finally:
         PyBuffer_Release(&view)

@@ -44,6 +44,7 @@ from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.element_cursors import MARK_BITS, RESTART, mark_of
+from dynomite_mp.protocol.redis.plain_values import unambiguous
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import Error, encode_reply
 from dynomite_mp.protocol.redis.requests import request
@@ -288,7 +289,7 @@ class Redis:
             return joined(key, value)
         if value.content is None:
             return [request(b"DEL", key)]
-        return [request(b"RESTORE", key, max(value.expires_ms, 0), value.content, b"REPLACE", b"ABSTTL")]
+        return [request(b"RESTORE", key, max(value.expires_ms, 0), unambiguous(value.content), b"REPLACE", b"ABSTTL")]
 
 
 def _cursor_for_client(cursor: bytes) -> int:

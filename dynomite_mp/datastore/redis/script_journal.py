@@ -27,10 +27,18 @@ UNFINISHED_MARK: Final = b"\xc0"
 """Begins a stored position whose writes follow outside a transaction, because the datastore is full."""
 LENGTH_BYTES: Final = 4
 HEAD_BYTES: Final = len(JOURNAL_MARK) + LENGTH_BYTES
+CHECKSUM: Final = slice(-4, None)  # of a record
 TRIAL: Final = (
     request(b"MULTI"), request(b"GETRANGE", RESERVED, 0, 0), request(b"APPEND", RESERVED, b""), request(b"DISCARD"),
 )  # fmt: skip
 """These execute nothing, and get an error if the datastore would refuse the commands with which a script journals."""
+
+
+def link_to(stored: bytes) -> bytes:
+    """Return the checksum of a stored position's record, behind a byte that says whether its writes are unfinished."""
+    if stored.startswith(JOURNAL_MARK):
+        stored = stored[: HEAD_BYTES + int.from_bytes(stored[len(JOURNAL_MARK) : HEAD_BYTES], "big")]
+    return (b"\1" if stored.startswith(UNFINISHED_MARK) else b"\0") + stored[CHECKSUM]
 
 
 def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:

@@ -25,7 +25,7 @@ from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
-from dynomite_mp.protocol.redis.plain_values import plain_value
+from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value, search_for_ambiguous
 from dynomite_mp.protocol.redis.replies import NULLS, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_probes import Position
@@ -61,7 +61,7 @@ class RedisStore:
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
         self._applier = Applier(self._transactions, self._rights)
-        self.apply = self._applier.apply
+        self.apply, self.link = self._applier.apply, self._transactions.link
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
         self._is_near_limit = self._is_on_disk = self._can_evict = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
@@ -288,6 +288,12 @@ class RedisStore:
                 continue
             elif is_portable:
                 commands = yield from self._portable(database, key, kind[0], dump, deadline)
+            elif (yield from search_for_ambiguous(dump, self.pause, PIECE_BYTES)):  # it could crash another version
+                plain = plain_value(text_of(dump)) if len(dump) <= PIECE_BYTES else None
+                if plain is None or len(plain) > min(self._largest_bytes, WHOLE_BYTES_MOST):
+                    writes += yield from self.values([name], True, now_ms)
+                    continue
+                commands = [request(b"RESTORE", key, deadline, plain, b"REPLACE", b"ABSTTL")]
             elif pieces is not None and len(dump) > WHOLE_BYTES_MOST:
                 commands = yield from pieces.of_dump(key, dump, deadline)
             else:
@@ -343,14 +349,14 @@ class RedisStore:
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
         """A value as ordinary commands. A stream or a hash with expiring fields is restored from the oldest form that
-        it has, unless that is too large. A stream also needs commands if it has no form that all servers read."""
+        it has, unless that is too large. It also needs commands if it has no form that all servers read."""
 
         def ask(commands: Sequence[bytes]) -> Job[list[bytes]]:
             return self._transactions.one_by_one([(database, command) for command in commands], 2)
 
         plain = None if is_error(dump) else plain_value(text_of(dump), keeps_counters=True)
         is_special = not (plain or is_error(dump))
-        needs_commands = is_special and kind == elements.STREAM
+        needs_commands = is_special and (kind == elements.STREAM or has_ambiguous_element(text_of(dump)))
         if (is_special or kind not in elements.TYPES) and not needs_commands:
             if is_error(dump):
                 return [_failing(UNREADABLE % dump[1:-2])]

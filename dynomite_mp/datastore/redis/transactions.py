@@ -21,6 +21,7 @@ from dynomite_mp.datastore.redis.fence import DELETE_OTHER_RECORD, REQUIRE_RECOR
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.datastore.redis.own_clock import TIME, OwnClock
 from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
+from dynomite_mp.datastore.redis.script_journal import link_to
 from dynomite_mp.datastore.redis.steps import Steps, as_steps, elements_in, in_turn
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import COMMAND, RESERVED, Write
@@ -111,6 +112,9 @@ class Transactions:
             raise trouble(watched if _has_failed(watched) else record)
         self._has_record = record not in NULLS
         return text_of(record) if self._has_record else None
+
+    def link(self) -> bytes:
+        return link_to(self._record) if self._record else b""
 
     def pause(self) -> Job[None]:
         yield Exchange(PING, 1)

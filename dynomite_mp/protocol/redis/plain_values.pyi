@@ -1,7 +1,18 @@
 """Converts DUMP payloads to a form that datastores of other versions accept."""
 
+from collections.abc import Callable, Generator
+from typing import Any
+
 def has_ambiguous_element(dump: bytes) -> bool:
     """Whether the payload is safe only for the server version that wrote it. Raises StoreError."""
+
+def search_for_ambiguous(
+    reply: bytes, pause: Callable[[], Generator[Any, Any]], step_bytes: int
+) -> Generator[Any, Any, bool]:
+    """The same for the reply to a DUMP, which it does not copy. It pauses whenever it has unpacked `step_bytes`."""
+
+def unambiguous(dump: bytes) -> bytes:
+    """Return the portable form if the payload has an ambiguous element and such a form, or else the payload."""
 
 def listpack_elements(packed: bytes) -> list[bytes]:
     """Return the elements of a listpack, with integers in decimal. Raises StoreError."""

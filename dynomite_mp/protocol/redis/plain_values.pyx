@@ -16,7 +16,7 @@ workers.io.path.value_fit learns which datastore accepts what. A value without a
 refused. The exception is a hash with expiring fields, which is converted (field_expiry.py).
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
+from libc.stdint cimport SIZE_MAX, int64_t, uint8_t, uint16_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
 from libc.string cimport memcmp, memcpy, memset
@@ -56,6 +56,7 @@ cdef enum:
     NODE_PLAIN = 1                  # a quicklist node with one element and no listpack
     NUMBER_ROOM = 32
     AMBIGUOUS_SIZE_MIN = 16383
+    SEARCH_PAUSED = 2
     VALUE_ARG = 3                   # of RESTORE
 
 cdef const char* REFUSAL = b"-ERR DUMP payload version"
@@ -282,27 +283,40 @@ cdef bint put_stream(const uint8_t* p, size_t n, bint keeps_counters, Buf* out) 
 
 cdef bint has_ambiguous(const uint8_t* p, size_t n) except -1:
     """Whether a listpack of the DUMP payload has an element that servers read differently."""
+    cdef size_t at = 0
+    cdef uint64_t count = listpacks_in(p, n, &at)
+    return find_ambiguous(p, n, &at, &count, SIZE_MAX) == 1
+
+
+cdef uint64_t listpacks_in(const uint8_t* p, size_t n, size_t* at) except? 0:
+    """Return their number, and set `at` to the first one."""
+    cdef uint64_t count = 0
+    at[0] = 9 if p[0] == TIMED_HASH_PACKED else 1
+    if p[0] in (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5, LIST_PACKED):
+        return count if skim(p, n, at, b"l", &count) else 0
+    return p[0] in (HASH_PACKED, ZSET_PACKED, SET_PACKED, TIMED_HASH_PACKED)
+
+
+cdef int find_ambiguous(const uint8_t* p, size_t n, size_t* at, uint64_t* count, size_t most_bytes) except -1:
+    """Search the next `count` listpacks. Return 1 or 0, or SEARCH_PAUSED after it has unpacked `most_bytes`."""
     cdef bint is_stream = p[0] in (STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5)
-    cdef size_t at = 9 if p[0] == TIMED_HASH_PACKED else 1
-    cdef size_t inner
-    cdef uint64_t count = 1, kind = 0
+    cdef size_t inner, unpacked = 0
+    cdef uint64_t kind = 0
     cdef Text text
     cdef Element e
     cdef bytes packed
-    if is_stream or p[0] == LIST_PACKED:
-        if not skim(p, n, &at, b"l", &count):
+    while count[0]:
+        if unpacked >= most_bytes:
+            return SEARCH_PAUSED
+        count[0] -= 1
+        if is_stream and not skim(p, n, at, b"s", &kind):
             return False
-    elif p[0] not in (HASH_PACKED, ZSET_PACKED, SET_PACKED, TIMED_HASH_PACKED):
-        return False
-    while count:
-        count -= 1
-        if is_stream and not skim(p, n, &at, b"s", &kind):
+        if p[0] == LIST_PACKED and not skim(p, n, at, b"l", &kind):
             return False
-        if p[0] == LIST_PACKED and not skim(p, n, &at, b"l", &kind):
-            return False
-        if take_text(p, n, &at, &text) != 1:
+        if take_text(p, n, at, &text) != 1:
             return False
         if text.size >= AMBIGUOUS_SIZE_MIN and kind != NODE_PLAIN:
+            unpacked += text.size
             packed, inner = text_of(<const char*>p, &text), PACK_HEAD
             while inner < text.size and next_element(packed, text.size, &inner, &e):
                 if e.is_ambiguous:
@@ -444,6 +458,23 @@ cdef bint has_larger(const char* p, size_t n, size_t largest) noexcept nogil:
 
 def has_ambiguous_element(bytes dump):
     return len(dump) > FOOTER and has_ambiguous(dump, len(dump) - FOOTER)
+
+
+def search_for_ambiguous(bytes reply, pause, size_t step_bytes):
+    cdef Py_ssize_t start = reply.index(b"\n") + 1, n = len(reply) - start - 2 - FOOTER
+    cdef const uint8_t* p = <const uint8_t*>reply + start
+    cdef size_t at = 0
+    cdef uint64_t count
+    if n <= 0:
+        return False
+    count = listpacks_in(p, n, &at)
+    while (found := find_ambiguous(p, n, &at, &count, step_bytes)) == SEARCH_PAUSED:
+        yield from pause()
+    return found == 1
+
+
+def unambiguous(bytes dump):
+    return (has_ambiguous_element(dump) and plain_value(dump)) or dump
 
 
 def listpack_elements(bytes packed):

@@ -61,8 +61,7 @@ Dirty = dict[bytes, int]
 
 class LocalCopy:
     def __init__(self, name: str, datastore: Datastore, disk: Disk, origins_most: int, has_crashed: bool) -> None:
-        self.name = name
-        self.datastore = datastore
+        self.name, self.datastore = name, datastore
         self.log = EntryLog(disk)
         self._disk = disk
         self._later_logs = LaterLogs(name, datastore)
@@ -241,6 +240,7 @@ class LocalCopy:
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
             self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster, self.missing.keys,
+            self.datastore.link(),
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -462,8 +462,8 @@ class LocalCopy:
             record = self._record(term, seq, (), stored, self.dirty, self.origins)
             applied = yield from self.datastore.apply([entry], (), record, False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
-        if lacks_functions := refused.pop(FUNCTIONS, None) is not None:
-            log.error("shard %s: the function libraries cannot be copied: %s", self.name, self.refusal)
+        if (lacks_functions := refused.pop(FUNCTIONS, None) is not None) or FUNCTIONS in asked:
+            self.promise(lacks_functions=lacks_functions)
         due = list(refused)
         if refused and self.has_position and may_be_partial(writes, refused):
             self.contents = Contents.MIXED

@@ -49,6 +49,8 @@ class Record(NamedTuple):
     """The `cluster_name` of the node that wrote it, which may be empty. None: unknown."""
     missing: dict[bytes, tuple[int, int]] | None = None
     """See datacenters/missing_values.py."""
+    link: bytes = b""
+    """To the record that this one replaces. datastore/position_chain.py expects it just before the checksum."""
     checksum: bytes = b""
     """Of the bytes before it. A datastore's files may have none, and a wrong position would outrank the right ones."""
 
@@ -94,6 +96,8 @@ class Ballot:
     """Its datastore was empty, and it voted for a candidate without a position in this epoch. 0: never."""
     copied: Position = START
     """The log's last entry when its files were found to be copies. The original may have handed over all up to it."""
+    lacks_functions: bool = False
+    """Its datastore has refused the function libraries of a sync. A dirty key would keep the replica from serving."""
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
         """Whether the log has begun anew without the keys of this record, so that a sync would delete the last copy."""

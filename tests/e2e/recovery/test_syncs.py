@@ -178,8 +178,9 @@ def test_a_sync_that_fills_the_datastore_copies_the_function_libraries():
         assert stored(victim, "FUNCTION", "LIST")
 
 
-def test_a_datastore_that_was_full_before_its_sync_gets_the_function_libraries_when_it_has_room():
-    with log_stage(**PATIENT) as stage:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_datastore_that_was_full_before_its_sync_gets_the_function_libraries_when_it_has_room(restarts):
+    with log_stage(datastore_persistence="aof_everysec", **PATIENT) as stage:
         *others, victim = leader_first(stage.cluster)
         assert others[0].call("INCR", "n") == 1
         stage.cluster.wait_equal()
@@ -188,6 +189,9 @@ def test_a_datastore_that_was_full_before_its_sync_gets_the_function_libraries_w
         assert stored(victim, "CONFIG", "SET", "maxmemory", 1) == b"OK"
         stored(victim, "FLUSHALL", "SYNC")
         victim.logged("the sync is complete", 60)
+        if restarts:
+            stage.cluster.wait_leading()
+            victim.restart()
         assert stored(victim, "CONFIG", "SET", "maxmemory", 0) == b"OK"
         wait_for(lambda: stored(victim, "FUNCTION", "LIST"), 30, "the library")
 

@@ -292,3 +292,24 @@ def test_a_shortened_append_only_file_is_noticed_although_its_server_dies_before
         kill(victim)
         start(victim)
         wait_for(lambda: stored(victim, "EXISTS", "before", "after") == 2, 30, "both keys")
+
+
+@pytest.mark.parametrize("lost", ["middle", "start", "start after a rewrite"])
+def test_an_append_only_file_that_lacks_whole_transactions_is_noticed_without_a_sample(lost):
+    with log_stage(datastore_persistence="aof_everysec", **PATIENT) as stage:
+        leader, victim, _ = leader_first(stage.cluster)
+        if "rewrite" in lost:
+            replaced = damage.append_only_files(victim)[-1]
+            stored(victim, "BGREWRITEAOF")
+            wait_for(lambda: not replaced.exists(), 30, "the rewrite")
+        path, ends = damage.append_only_files(victim)[-1], []
+        for key in "abc":
+            assert leader.call("INCR", key) == 1
+            wait_for(lambda key=key: stored(victim, "EXISTS", key) == 1, 30, "the write")
+            ends.append(path.read_bytes().rindex(b"EXEC\r\n") + 6)
+        kill(victim)
+        path.with_name("sample").unlink(missing_ok=True)
+        content = path.read_bytes()
+        path.write_bytes(content[: ends[0] if lost == "middle" else 0] + content[ends[1] :])
+        start(victim)
+        wait_for(lambda: stored(victim, "MGET", *"abc") == [b"1"] * 3, 30, "all keys")

@@ -9,6 +9,7 @@ import zlib
 import hiredis
 import msgpack
 
+from dynomite_mp.datastore.position_chain import PositionChain
 from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.operations import RELEASE
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
@@ -95,6 +96,9 @@ class Store:
         if name in (b"EVAL", b"EVALSHA"):
             return self._release(words)
         if name == b"SET" and words[1].startswith(b"\xff"):
+            if before := keys.values.get(words[1]):
+                chain = PositionChain()
+                assert all(chain.accepts(words[1], one) for one in (before, words[2])), "a record has a wrong link"
             self._versions[words[1]] = self._versions.get(words[1], 0) + 1
         return keys.execute(words, now_ms, 2)
 

@@ -5,10 +5,13 @@ import pytest
 from dynomite_mp import page_cache
 from dynomite_mp.datastore import append_only
 from dynomite_mp.datastore.append_only_sample import take_sample
+from dynomite_mp.datastore.redis.script_journal import link_to
 from dynomite_mp.errors import StoreError
 from dynomite_mp.node import identity
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
+from dynomite_mp.replication.log.stored_state import FORMAT, Record
 from dynomite_mp.supervisor.boot import _heal_files
 from dynomite_mp.workers.replication.file_sync import FileSync
 
@@ -181,3 +184,25 @@ def test_other_damage_moves_the_files_away_but_never_those_of_the_only_copy(fold
     assert {path.name: path.read_bytes() for path in folder.iterdir()} == before
     append_only.check(folder.parent, has_replicas=True)
     assert not folder.exists() and {path.name: path.read_bytes() for path in kept(folder)[0].iterdir()} == before
+
+
+def linked_transactions(form, shard=b"a"):
+    link, key = b"", RESERVED + shard
+    for seq in range(4):
+        record = Record(FORMAT, 1, 1, seq, 0, (), 0, {}, {}, link=link).stored()
+        link, write = link_to(record), request("INCR", "n")
+        journalled = request("SET", key, b"\xc1" + len(record).to_bytes(4, "big") + record)
+        yield {
+            "plain": request("MULTI") + write + request("SET", key, record) + request("EXEC"),
+            "script": request("MULTI") + journalled + write + request("APPEND", key, "keys") + request("EXEC"),
+            "full": request("SET", key, b"\xc0" + record) + write + request("SET", key, record),
+        }[form]
+
+
+@pytest.mark.parametrize("form", ["plain", "script", "full"])
+@pytest.mark.parametrize("lost", range(5))
+def test_a_file_is_cut_at_the_first_position_that_follows_a_gap(folder, form, lost):
+    parts = list(map(bytes.__add__, linked_transactions(form), linked_transactions("plain", b"b")))
+    (folder / FIRST).write_bytes(b"".join(parts[:lost] + parts[lost + 1 :]))
+    append_only.check(folder.parent, has_replicas=True)
+    assert (folder / FIRST).read_bytes() == b"".join(parts[:lost])

@@ -13,6 +13,7 @@ from typing import Final
 
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.plain_values import unambiguous
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext
@@ -47,7 +48,7 @@ class Key:
         payload, left = map(_checked, await asyncio.gather(*reads))
         if payload in NULLS or int(left[1:]) in (0, -2):
             return None
-        return min(max(int(left[1:]), 0), TTL_MS_MOST), text_of(payload)
+        return min(max(int(left[1:]), 0), TTL_MS_MOST), unambiguous(text_of(payload))
 
     async def watch(self) -> None:
         self._watch = secrets.token_hex(8).encode() + b":1"
