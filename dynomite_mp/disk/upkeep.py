@@ -142,7 +142,12 @@ class Upkeep:
         log.warning("the engine has not taken the last writes, so only %s has them", self._data.options.directory)
 
     def close(self) -> None:
-        """Stop the writer and close the engine. A compacting engine stays open: it survives that like a kill."""
+        """Stop the writer and close the engine. A compacting engine stays open: it survives that like a kill.
+
+        So does MySQL with an unfinished write, which may wait for a lock without a limit.
+        """
+        if self._data.options.server and any(work and not work.done() for work in (self._writing, self._dropping)):
+            return
         self._writer.shutdown()
         if self._compacting is None or self._compacting.done():
             self._data.engine.close()

@@ -162,17 +162,25 @@ class Opened:
     # ---- the lease
 
     def _take_lease(self, connection: Any) -> None:
-        """Wait long enough for the lease of a dead holder to end."""
+        """Wait long enough for the lease of a dead holder to end.
+
+        The server does not notice a closed connection while its statement waits for a row lock.
+        """
         options, name = self._options, _lock_name(self._options.database)
         if _rows(connection, "SELECT GET_LOCK(%s, 0)", (name,))[0][0]:
             return
         log.warning("the database %s is locked; waiting for the lease of its last user to end", options.database)
-        if not _rows(connection, "SELECT GET_LOCK(%s, %s)", (name, 2 * LEASE_S))[0][0]:
-            holder = _rows(connection, "SELECT IS_USED_LOCK(%s)", (name,))[0][0]
-            raise StoreError(
-                f"another node uses the database {options.database} at {options.server} (MySQL connection {holder})",
-                "give each node a datastore_database of its own",
-            )
+        while not _rows(connection, "SELECT GET_LOCK(%s, %s)", (name, 2 * LEASE_S))[0][0]:
+            if (holder := _rows(connection, "SELECT IS_USED_LOCK(%s)", (name,))[0][0]) is None:
+                continue
+            stalled = "SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = %s AND TIME >= %s"
+            if not _rows(connection, stalled, (holder, LEASE_S)):
+                raise StoreError(
+                    f"another node uses the database {options.database} at {options.server} "
+                    f"(MySQL connection {holder})",
+                    "give each node a datastore_database of its own",
+                )
+            log.warning("MySQL connection %d holds the lease and has not finished a statement; waiting", holder)
 
     def _confirm_lease(self, reader: Any) -> None:
         """Ask who holds the lock, because another node may have taken it while this machine was paused.
@@ -252,10 +260,10 @@ class Opened:
                     self._execute(statement)
                 small = (row for row, value in part if len(value or b"") <= self._part_bytes)
                 shrunk += self._large.intersection(small)
+            self._execute("COMMIT")
         except pymysql.MySQLError:
             self._execute("ROLLBACK")
             raise
-        self._execute("COMMIT")
         self._large.difference_update(shrunk)
 
     def _statements(self, changes: Changes) -> Iterator[str]:

@@ -2,7 +2,10 @@
 
 A thread would not do, because the store can hold the GIL for longer than the lease while it copies a large value.
 
-Invariant: the lease lasts as long as the store's process, unless the machine, the network or the server fails.
+Invariants:
+- The lease lasts as long as the store's process, unless the machine, the network or the server fails.
+- A transaction does not continue after an error, even that of a renewal. Galera reports a rollback to whichever
+  statement comes next, and the later statements would be committed without the earlier ones.
 """
 
 import contextlib
@@ -13,6 +16,7 @@ import signal
 import threading
 from collections.abc import Callable
 from multiprocessing.connection import Connection, Pipe
+from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 import pymysql
@@ -21,6 +25,7 @@ from setproctitle import getproctitle, setproctitle
 log = logging.getLogger("dynomite_mp.disk")
 
 PR_SET_PDEATHSIG: Final = 1
+RENEWAL: Final = "DO 0"
 GONE: Final = frozenset({1053, 1927, 2003, 2006, 2013, 4031})  # shutting down, killed, unreachable, lost, timed out
 
 
@@ -101,18 +106,42 @@ def _hold(connection: Any, pipe: Connection, renew_s: float, silent_s: float) ->
     for number in (signal.SIGTERM, signal.SIGINT):  # a store that stops needs the lease for its last checkpoint
         signal.signal(number, signal.SIG_IGN)
     setproctitle(f"{getproctitle()} lease")
-    with contextlib.suppress(EOFError, ConnectionError):  # the store has ended
-        while statement := pipe.recv() if (is_asked := pipe.poll(renew_s)) else "DO 0":
-            connection._read_timeout = None if is_asked else silent_s  # PyMySQL has no public setter
-            problem = _problem_of(connection, statement)
+    statements: SimpleQueue[str | None] = SimpleQueue()
+    threading.Thread(target=_receive_statements, args=(pipe, statements), daemon=True).start()
+    failed_renewal: pymysql.MySQLError | None = None  # since the current transaction began
+    with contextlib.suppress(ConnectionError):  # the store has ended
+        while statement := _next_statement(statements, renew_s):
+            is_renewal = statement == RENEWAL
+            connection._read_timeout = silent_s if is_renewal else None  # PyMySQL has no public setter
+            if statement in ("BEGIN", "ROLLBACK"):
+                failed_renewal = None
+            problem = _problem_of(connection, statement) if is_renewal or failed_renewal is None else failed_renewal
             if problem is not None and is_gone(problem):
                 pipe.send(problem)
                 return
-            if is_asked:
+            if not is_renewal:
                 pipe.send(problem)
             elif problem is not None:
                 log.warning("MySQL refuses the statement that renews the lease: %s", problem.args[-1])
+                failed_renewal = problem
     connection.close()
+
+
+def _receive_statements(pipe: Connection, statements: SimpleQueue[str | None]) -> None:
+    """Run in a thread, because a busy store can pause in the middle of a message. None marks the end."""
+    try:
+        with contextlib.suppress(EOFError, ConnectionError):  # the store has ended
+            while statement := pipe.recv():
+                statements.put(statement)
+    finally:
+        statements.put(None)
+
+
+def _next_statement(statements: SimpleQueue[str | None], renew_s: float) -> str | None:
+    try:
+        return statements.get(timeout=renew_s)
+    except Empty:
+        return RENEWAL
 
 
 def _problem_of(connection: Any, statement: str) -> pymysql.MySQLError | None:

@@ -13,7 +13,7 @@ import pymysql
 import pytest
 
 from dynomite_mp.datastore.engines import DiskOptions
-from dynomite_mp.disk.engines import mysql
+from dynomite_mp.disk.engines import mysql, mysql_lease
 from dynomite_mp.errors import StoreError
 from tests.kit.load.disk_store import DiskStore, MariaDB, lacks
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, wait_for
@@ -94,6 +94,70 @@ def test_a_lease_outlasts_a_call_that_holds_the_gil(server, monkeypatch):
         ctypes.PyDLL(None).sleep(3)  # like a copy of a large value
         engine.write([(b"row", b"kept")])
         assert engine.get([b"row"]) == [b"kept"]
+
+
+def test_a_lease_outlasts_a_pause_between_the_length_and_the_text_of_a_statement(server, monkeypatch):
+    monkeypatch.setattr(mysql, "LEASE_S", 2)
+    monkeypatch.setattr(mysql, "RENEW_S", 0.1)
+    with contextlib.closing(server.open("busy")) as engine:
+        send = engine._lease._pipe._send
+
+        def send_late(data):
+            if len(data) > 20_000:
+                time.sleep(3)  # another thread has taken the GIL
+            send(data)
+
+        monkeypatch.setattr(engine._lease._pipe, "_send", send_late)
+        engine.write([(b"row", bytes(20_000))])
+        assert engine.get([b"row"]) == [bytes(20_000)]
+
+
+def test_a_checkpoint_fails_if_a_renewal_learns_of_its_rollback(server, monkeypatch, tmp_path):
+    execute, aborted = mysql_lease._problem_of, tmp_path / "aborted"
+
+    def like_galera(connection, statement):
+        if statement != "DO 0" or not aborted.exists():
+            return execute(connection, statement)
+        connection.rollback()
+        aborted.unlink()
+        return pymysql.OperationalError(1213, "Deadlock found when trying to get lock")
+
+    def abort():
+        aborted.touch()
+        wait_for(lambda: not aborted.exists())
+
+    def changes():
+        yield b"data", bytes(1 << 20)  # fills a batch
+        abort()
+        yield b"position", b"1"
+
+    monkeypatch.setattr(mysql, "RENEW_S", 0.1)
+    monkeypatch.setattr(mysql_lease, "_problem_of", like_galera)
+    with contextlib.closing(server.open("aborted")) as engine:
+        with pytest.raises(pymysql.OperationalError, match="Deadlock"):
+            engine.write(changes())
+        assert engine.get([b"data", b"position"]) == [None, None]
+        abort()  # harmless between transactions
+        engine.write([(b"data", b"1")])
+        assert engine.get([b"data"]) == [b"1"]
+
+
+def test_a_store_restarts_while_its_checkpoint_waits_for_a_row_lock(server, tmp_path):
+    store = server.store(tmp_path, "copied")
+    store.preamble = "from dynomite_mp.disk import upkeep; upkeep.LAST_CHECKPOINT_S = 1; "
+    store.preamble += "from dynomite_mp.disk.engines import mysql; mysql.LEASE_S, mysql.RENEW_S = 2, 0.1; "
+    with store:
+        store.checkpoint()
+        with server.connect() as backup:
+            backup.query("SELECT * FROM copied.records LOCK IN SHARE MODE")  # as INSERT ... SELECT does
+            store.call("SET", "key", "kept"), store.call("BGSAVE")
+            wait_for(lambda: "INSERT INTO records" in str(server.sql("SHOW PROCESSLIST")))
+            store.child.process.terminate()
+            assert store.child.process.wait(20) == 0
+            child = store.launch()
+            wait_for(lambda: not child.alive() or "has not finished a statement" in store.log(), 30)
+            assert child.alive()
+        assert wait_for(lambda: store.call("GET", "key"), 60) == b"kept"
 
 
 def test_reads_go_on_while_a_checkpoint_waits_for_longer_than_the_lease(server, monkeypatch):
