@@ -376,8 +376,8 @@ _LATER: tuple[Row, ...] = (
     ),
     (
         "moved_key_changed",
-        "-ERR dynomite-mp: the key changed while MOVE copied it, so it is in both databases; "
-        "stop its writers, and delete one of the two",
+        "-ERR dynomite-mp: outcome unknown: another client changed the key while MOVE copied it; "
+        "read it in both databases, because the copy was kept",
     ),
 )
 

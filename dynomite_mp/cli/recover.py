@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
 
 POLL_S: Final = 0.25
+SET_ASIDE: Final = """{node} has set aside old writes from an outbox, in {path}
+  send that file to a client port, and then delete it: gives up any later writes of those keys
+  only delete it: gives up the old writes"""
 
 Document = dict[str, Any]
 
@@ -164,4 +167,5 @@ def state_text(state: Document) -> str:
         found.append(f"declared lost: {', '.join(state['declared_lost'])}")
     if state["lost_writes"]:
         found.append(f"{', '.join(state['lost_writes'])}: an election has lost writes; see --accept-loss")
+    found += [SET_ASIDE.format(node=node, path=path) for node, path in state.get("set_aside", {}).items()]
     return "\n".join(found)

@@ -148,7 +148,7 @@ class ReplicaRow:
 
 
 WAITING, UNDECIDED, DECLARED, LOSS = "waiting", "undecided", "declared", "loss"
-CATCHING_UP = "catching up"
+CATCHING_UP, SET_ASIDE = "catching up", "set aside"
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +158,8 @@ class RecoveryRow:
     shard: str
     state: str
     """WAITING for `nodes`; UNDECIDED, and the one of `nodes` could lead; `nodes` are DECLARED lost; or a LOSS of writes
-    that no operator has accepted. A shard that is CATCHING_UP with another datacenter needs no operator."""
+    that no operator has accepted. A shard that is CATCHING_UP with another datacenter needs no operator. With
+    SET_ASIDE, `reason` is the file of those writes."""
     nodes: tuple[str, ...] = ()
     """Node ids."""
     reason: str = ""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, UNSYNCED
+from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, SET_ASIDE, UNSYNCED
 from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -296,6 +296,8 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
     elif report.unclean_elections:
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")
+    if any(row.state == SET_ASIDE for row in report.recoveries):
+        yield Finding(WARNING, "election", "has set aside old writes from an outbox", "Run `dynomite-mp recover`.")
     if report.repair and report.repair.state == "failed":
         text = f"its last repair failed: {report.repair.text}"
         yield Finding(NOTE, "repair", text, "Run `dynomite-mp repair` again.")

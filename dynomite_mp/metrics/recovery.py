@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dynomite_mp.ipc.bulletin import DECLARED, LOSS, UNDECIDED, WAITING, RecoveryRow
+from dynomite_mp.ipc.bulletin import DECLARED, LOSS, SET_ASIDE, UNDECIDED, WAITING, RecoveryRow
 from dynomite_mp.metrics.survey import Survey
 
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
@@ -37,7 +37,14 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
                 stuck[-1] |= {"waits_for": absent, "choices": []}
     lost = {survey.address(one) for own in rows.values() for row in own if row.state == DECLARED for one in row.nodes}
     losses = [f"{dc}/{shard}" for (dc, shard), own in rows.items() if any(row.state == LOSS for row in own)]
-    return {"stuck": stuck, "declared_lost": sorted(lost), "lost_writes": sorted(losses), "change": _change(topology)}
+    by_node = ((name, row) for name, report in survey.reports.items() for row in report.recoveries)
+    return {
+        "stuck": stuck,
+        "declared_lost": sorted(lost),
+        "lost_writes": sorted(losses),
+        "set_aside": {survey.address(name): row.reason for name, row in by_node if row.state == SET_ASIDE},
+        "change": _change(topology),
+    }
 
 
 def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:

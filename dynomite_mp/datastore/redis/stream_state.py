@@ -125,10 +125,14 @@ def with_named_content(command: bytes) -> bytes:
     at = _after_options(words)
     if words[0].lower() != b"xadd" or len(words) < at + 5 or words[at].lower() != b"idmpauto":
         return command
-    fields = words[_after_options(words, at + 2) + 1 :]
-    pairs = sorted(request(*fields[first : first + 2]) for first in range(0, len(fields), 2))
-    digest = hashlib.blake2b(b"".join(pairs), digest_size=16).digest()
+    fields = list(map(_sha1, words[_after_options(words, at + 2) + 1 :]))
+    digest = _sha1(b"".join(sorted(b"".join(fields[first : first + 2]) for first in range(0, len(fields), 2))))
     return request(*words[:at], b"IDMP", words[at + 1], digest, *words[at + 2 :])
+
+
+def _sha1(text: bytes) -> bytes:
+    """A script has no other digest."""
+    return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
 
 
 def _after_options(words: Words, at: int = 2) -> int:

@@ -37,6 +37,7 @@ KEY_COUNTS: Final = {
 }
 """How many of a command's first arguments are keys; -1: all. None: the wrapper has to look closer."""
 
+# `with_named_content` gives the same digest as that function of datastore.redis.stream_state.
 NOTING: Final = one_line(
     b"""
 local counts, db, position, is_only_shard, probed, journal = {%%b}, %%d, '%%b', %%b, {}, {}
@@ -102,8 +103,28 @@ local function other(call, ...)
   notes[#notes + 1] = cmsgpack.pack(written, state)
   return r
 end
+local function with_named_content(a)
+  local at, auto, digests = 3, nil, {}
+  while true do
+    local option = tostring(a[at]):lower()
+    if option == 'maxlen' or option == 'minid' or option == 'limit' then
+      at = at + ((a[at + 1] == '~' or a[at + 1] == '=') and 3 or 2)
+    elseif option == 'idmpauto' then auto, at = at, at + 2
+    elseif a[at] and option:find('^[a-z]') then at = at + 1
+    else break end
+  end
+  if not auto or a[at] ~= '*' then return end
+  for i = at + 1, #a do a[i] = type(a[i]) == 'number' and as_text(a[i]) or a[i] end
+  for i = at + 1, #a, 2 do digests[#digests + 1] = real.sha1hex(tostring(a[i])) .. real.sha1hex(tostring(a[i + 1])) end
+  table.sort(digests)
+  table.insert(a, auto + 2, real.sha1hex(table.concat(digests)))
+  a[auto] = 'IDMP'
+  return a
+end
 local function noting(call) return function(...)
-  local name, key = ...
+  local name, key, _, _, _, _, seventh = ...
+  local named = seventh and tostring(name):lower() == 'xadd' and with_named_content({...})
+  if named then return noting(call)(unpack(named)) end
   local count, is_read, r, is_refused = counts[name or 0], reads[name or 0]
   if count == 1 then is_refused = not probed[key or 0] and use(key, is_read)
   elseif count then

@@ -310,7 +310,7 @@ class Batches:
                 return False
         else:
             self._renamed.pop(origin, None)
-            losing |= missed.outdated(work.keys, acknowledged, self._env)
+            losing |= missed.outdated(writes, acknowledged, self._env)
             if has_links := missed.are_linked(writes) and missed.is_complete(acknowledged):
                 later = self._later.through_links(work.keys, acknowledged, missed)
             else:

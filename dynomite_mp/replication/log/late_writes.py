@@ -105,18 +105,24 @@ class MissedWrites:
     def is_complete(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.since + 1 >= self._copy.log.first
 
-    def outdated(self, keys: Sequence[bytes], acknowledged: Acknowledgement, env: Environment) -> set[bytes]:
-        """Return the keys that have a newer overwrite, or a newer write that the log no longer has."""
+    def outdated(self, writes: Sequence[Write], acknowledged: Acknowledgement, env: Environment) -> set[bytes]:
+        """Return the keys that have a newer overwrite, or a newer write that the log no longer has.
+
+        If nothing tells whether a key has one, its write is set aside, and the key is returned too.
+        """
+        keys = [write[KEYS][0] for write in writes]
         losing, since = {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}, acknowledged.since
         if self.is_complete(acknowledged):
             return losing
         changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()
         losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
-        if since < self._copy.log.known_after and acknowledged.latest_us < self.known_us:
-            env.host.count("log_incomplete_merges")  # nothing records the later writes
-            log.error("old writes from an outbox are dropped, since later ones may exist: %.200r", keys)
+        undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
+        if undecided and since < self._copy.log.known_after and acknowledged.latest_us < self.known_us:
+            env.host.set_aside(undecided)
+            env.host.count("log_incomplete_merges")
+            log.error("old writes from an outbox are set aside; run `dynomite-mp recover`: %.200r", keys)
             return set(keys)
-        return set(keys) if ALL_KEYS in losing else losing
+        return losing if undecided else set(keys)
 
     def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
         return chain.from_iterable(self._transactions.get(key, ()) for key in (*keys, ALL_KEYS))

@@ -5,6 +5,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
 from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
+from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.log.shards import Shard
 
@@ -189,6 +190,9 @@ class Host(Protocol):
         """Hears which keys this node's datastore has written."""
 
     def publish(self, messages: Sequence[Sequence[bytes]]) -> None: ...
+
+    def set_aside(self, writes: Sequence[Write]) -> None:
+        """Keep acknowledged overwrites for an operator's decision. It may raise OSError."""
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         """A script has written these keys of other shards to this node's datastore."""

@@ -315,13 +315,15 @@ def test_a_producers_id_is_known_after_a_failover():
     if binary is None:
         pytest.skip("it needs Redis 8.8; see `make tools`")
     adds = [("XADD", "s", *once, "*", "f", "v") for once in (("IDMP", "p", 1), ("MAXLEN", "~", 99, "IDMPAUTO", "q"))]
+    adds += [("EVAL", "return redis.call(unpack(ARGV))", 0, *adds[1], *more) for more in ((), ("a", 1))]
+    adds += [("EVAL", "return redis.call('xadd', KEYS[1], 'idmpauto', 'q', '*', 'a', 1, 'f', 'v')", 1, "s")]
     with differential.stage_of(binary) as stage:
         leader, follower, _ = leader_first(stage.cluster)
         with at_level(follower, "DC_QUORUM") as client:
             ids = many(client, adds)
             assert many(client, adds) == ids and total(stage.cluster, "log_reloaded_keys") == 0
             with fault(stage, "kill-node", leader):
-                assert many(client, adds) == ids and client.call("XLEN", "s") == 2
+                assert many(client, adds) == ids and client.call("XLEN", "s") == 3
         stage.cluster.wait_equal()
 
 

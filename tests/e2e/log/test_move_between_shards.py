@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.e2e.log.stage import PATIENT, at_level
+from tests.e2e.log.stage import PATIENT, at_level, is_error
 from tests.kit.cluster import running_cluster
 
 MEMBERS = [f"m{number}" for number in range(600)]
@@ -40,3 +40,14 @@ def test_a_large_set_is_copied_again_after_a_write(cluster):
             left[key] = mover.call("SCARD", key)
         assert mover.call("SELECT", 1) == b"OK"
         assert {mover.call("SCARD", key) + left[key] for key in keys} == {len(MEMBERS) + 1}
+
+
+def test_move_reports_no_success_for_a_job_that_was_popped(cluster):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as mover, at_level(cluster.nodes[1], "DC_QUORUM") as worker:
+        for number, key in enumerate(keys_of_other_shard(cluster, "job")):
+            assert mover.call("RPUSH", key, "job") == 1
+            mover.send("MOVE", key, 1)
+            for _ in range(number % 6):
+                worker.call("LLEN", key)
+            job, reply = worker.call("LPOP", key), mover.reply()
+            assert reply == 0 or is_error(reply, "both databases") if job else reply == 1

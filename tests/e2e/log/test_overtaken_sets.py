@@ -1,10 +1,15 @@
 """Commands with several keys or databases that run while another client's write is on its way."""
 
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from dynomite_mp.protocol.log.entries import OVERWRITE
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.workers.io.log.set_aside import append_writes
 from tests.e2e.log.stage import at_level, is_error, leader_first, log_stage
+from tests.kit.cluster import many
 from tests.kit.faults import Cuts, both_ways
 from tests.kit.nodes import wait_for
 
@@ -116,3 +121,21 @@ def test_move_loses_no_concurrent_increment(cluster):
         counting.result()
         run(mover, [["SELECT", 1]])
         assert int(mover.call("GET", "k")) + int(counter.call("GET", "k") or 0) == 1000
+
+
+def test_writes_that_are_set_aside_are_named_and_can_be_applied(cluster):
+    node, other, _ = cluster.nodes
+    path = Path(str(node.conf["data_dir"]), "set-aside")
+    append_writes(path.parent, [(OVERWRITE, number, (), request("SET", "k", number), b"", 0) for number in (1, 0)])
+
+    def is_named():
+        return str(path) in other.command("recover", "--conf", str(other.conf_path), timeout_s=60).stdout
+
+    wait_for(is_named, 60, "the file's name")
+    assert "set aside" in other.command("health", "--conf", str(other.conf_path), timeout_s=60).stdout
+    with other.connect() as client:
+        client.send_raw(path.read_bytes())
+        assert [client.reply() for _ in range(4)] == [b"OK"] * 4
+        assert many(client, commands_in("GET k; SELECT 1; GET k")) == [b"0", b"OK", b"1"]
+    path.unlink()
+    wait_for(lambda: not is_named(), 60, "the end of the warning")

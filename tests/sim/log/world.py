@@ -454,6 +454,9 @@ class Machine:
     def publish(self, messages):
         pass
 
+    def set_aside(self, writes):
+        self.world.counts.update(("set aside", command) for _, _, _, command, _, _ in writes)
+
     def on_strays(self, keys):
         raise AssertionError(f"no script writes {keys}")
 

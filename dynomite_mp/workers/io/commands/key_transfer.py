@@ -108,9 +108,9 @@ class KeyTransfer:
         target, copied = Key(self._context, self._session, database, self._key), None
         try:
             await self._source.watch()
-            value = await self._source.read()
+            read_s, value = self._context.loop.time(), await self._source.read()
             copied = value if value and await target.restore(value) else None
-            return await self._delete_source(target, copied) if copied else NOTHING
+            return await self._delete_source(target, copied, read_s) if copied else NOTHING
         except Refused as refusal:
             return transactions.error_of_parts([refusal.args[0], *([OK_LINE] if copied else [])])
         finally:
@@ -134,16 +134,20 @@ class KeyTransfer:
         _checked(reply)
         return True
 
-    async def _delete_source(self, target: Key, copied: Value) -> bytes:
-        """The copy is never deleted, because a client that has seen it may have deleted the source."""
+    async def _delete_source(self, target: Key, copied: Value, read_s: float) -> bytes:
+        """The copy is never deleted, because a client that has seen it may have deleted the source.
+
+        If the source is gone before its deadline, another client has taken it, so this MOVE must not succeed too.
+        """
         loop, unlink = self._context.loop, request(b"UNLINK", self._key)
         end_s = loop.time() + self._context.config.timeout / 1000
         while not await self._source.if_unchanged(transactions.MOVED_AWAY, unlink):
             await target.watch()
             there = await target.read()
             await self._source.watch()
+            asked_s = loop.time()
             if (value := await self._source.read()) is None:
-                break
+                return DONE if 0 < copied[0] <= (loop.time() - read_s) * 1000 + 1 else error_line("moved_key_changed")
             has_time = loop.time() < end_s
             are_expiring = all(0 < one[0] <= EXPIRING_MS for one in (value, there) if one)
             if has_time and are_expiring and value[1] == copied[1]:
@@ -151,7 +155,7 @@ class KeyTransfer:
                 await asyncio.sleep(value[0] / 1000)
             elif not (has_time and target.is_as_restored(there) and await target.restore(value, b"REPLACE")):
                 return error_line("moved_key_changed")
-            copied = value
+            copied, read_s = value, asked_s
         return DONE
 
 

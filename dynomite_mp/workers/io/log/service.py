@@ -20,7 +20,7 @@ from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.membership.topology import Topology
-from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.ports import Limits
@@ -32,6 +32,7 @@ from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_direct
 from dynomite_mp.workers.io.log.host import LogHost
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
+from dynomite_mp.workers.io.log.set_aside import append_writes
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -400,6 +401,9 @@ class LogService(LogHost):
         self._readable[shard.name] = is_readable
         self._log_path.serve_reads(self._indexes[shard.name], is_readable)
         self._on_readable(all(self._readable.values()))
+
+    def set_aside(self, writes: Sequence[Write]) -> None:
+        append_writes(self._context.data_dir, writes)
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config

@@ -24,6 +24,7 @@ from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
+from dynomite_mp.workers.io.log.set_aside import set_aside_rows
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
 
@@ -172,7 +173,7 @@ class WorkerLog:
         return replace(
             bulletin, replicas=service.rows(), datacenters=lag_rows(service.node), homes=homes,
             conflict_counts=service.conflicts.counts(), conflicts=service.conflicts.latest(),
-            recoveries=recovery_rows(service.node),
+            recoveries=recovery_rows(service.node) + set_aside_rows(self._context.data_dir),
         )  # fmt: skip
 
     def _on_readable(self, is_readable: bool) -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.protocol.log.messages import Role
+from dynomite_mp.protocol.redis.requests import request
 from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
@@ -238,6 +239,7 @@ def test_an_outbox_undoes_no_write_that_the_leader_has_no_record_of():
     victim.start()
     settle(world)
     assert stored(first, "k") == b"new" and world.counts["log_incomplete_merges"]
+    assert world.counts["set aside", request("SET", "k", "old")] == 1
 
 
 def test_writes_at_replicas_that_began_empty_are_added_to_the_survivors_values(world):
