@@ -224,14 +224,17 @@ class Batches:
             batch.origins[origin] = max(number, copy.origins.get(origin, 0))
             batch.answers.append(Answer(asked, request.level, pack([stored])))
             return
-        if number <= copy.origins.get(origin, 0):
+        kept = yield from self._unlogged.to_keep(asked)
+        if number <= copy.origins.get(origin, 0) and not kept:
             reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, request.since))
             batch.answers.append(Answer(asked, _level_of(request, self._stored.needs_majority(origin, number)), reply))
             return
         if kind < BLIND:  # its home is another datacenter
             batch.answers.append(Answer(asked, AT_ANY, MOVED))
             return
-        if kind == BLIND:
+        if kept:
+            batch.add(self._executor.prepare_writes(kept), origin, number, request.timestamp, BLIND_REPLY, AT_ONE)
+        elif kind == BLIND:
             self._add_blind(batch, origin, request)
         elif kind == MOVE_HOME:
             moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}

@@ -1,14 +1,20 @@
-"""Finds the blind overwrites that an isolated leader's datastore has executed, and that its log lacks.
+"""Finds the blind overwrites that a leader's datastore has executed, and that its log lacks.
 
 A transaction stores its request numbers in the datastore. It gets no entry if the node stops, the connection breaks or
 the clock jumps. An elected leader then restates the keys. An isolated leader hands over only its log, so it executes
 such an overwrite again, as a late one. Other requests get "outcome unknown".
 
-Invariant: an isolated leader confirms an overwrite only once its log has it, because the outbox then forgets it.
+A hand-over omits restated values. Until those commit, a leader logs such an overwrite without executing it again.
+
+Invariant: a leader confirms an overwrite only if it is committed or would be handed over. The outbox then forgets it.
 """
 
+from collections.abc import Collection
+
 from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import CANCELLED, KIND, RESTATE, WRITES, Write, entry_of
 from dynomite_mp.protocol.log.messages import BLIND
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -20,6 +26,7 @@ class UnloggedOverwrites:
         self._copy = copy
         self._is_isolated = is_isolated
         self._numbers: dict[int, range] = {}  # by origin
+        self._restated: dict[int, range] = {}  # the same for those whose effects are in uncommitted restated values
 
     def has(self, asked: Asked) -> Job[bool]:
         copy, origin = self._copy, asked.origin
@@ -33,7 +40,29 @@ class UnloggedOverwrites:
     def remove(self, asked: Asked) -> None:
         self._numbers[asked.origin] = range(asked.request.number + 1, self._numbers[asked.origin].stop)
 
-    def _last_logged(self, origin: int, since: int) -> Job[int | None]:
+    def to_keep(self, asked: Asked) -> Job[list[Write]]:
+        """Return what the log needs for a hand-over of a request that comes again. These writes execute nothing."""
+        origin, request = asked.origin, asked.request
+        if request.kind != BLIND or request.number > self._copy.origins.get(origin, 0):
+            return []
+        if origin not in self._restated:
+            self._restated[origin] = yield from self._only_restated(origin, min(request.since, self._copy.commit))
+        if request.number not in self._restated[origin]:
+            return []
+        self._restated[origin] = range(request.number + 1, self._restated[origin].stop)
+        return [(CANCELLED, 0, (), b"", pack(request.payload), 0)]
+
+    def _only_restated(self, origin: int, since: int) -> Job[range]:
+        """Only the first entry of an epoch claims requests that the log lacks."""
+        log, claims = self._copy.log, {}
+        firsts = [seq for term, seq in log.terms if term > 0 and seq > self._copy.commit]
+        for entry in (entry_of(packed) for seq in firsts for packed in log.read(seq, 0)):
+            if any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
+                claims[entry.seq] = entry.origins.get(origin, 0)
+        logged = (yield from self._last_logged(origin, since, firsts)) if claims else None
+        return range(0) if logged is None else range(logged + 1, max(claims.values()) + 1)
+
+    def _last_logged(self, origin: int, since: int, skipped: Collection[int] = ()) -> Job[int | None]:
         """Return the origin's highest number behind entry `since`, or None if the log cannot tell.
 
         The search begins at the end, because the log of a partition can be long.
@@ -42,7 +71,7 @@ class UnloggedOverwrites:
         while True:
             after, highest = max(log.last - count, since, log.first - 1), 0
             for page in log.pages(after):
-                highest = max(highest, *(entry.origins.get(origin, 0) for entry in page))
+                highest = max([highest, *(entry.origins.get(origin, 0) for entry in page if entry.seq not in skipped)])
                 yield from self._copy.datastore.pause()
             if highest or after == since:
                 return highest

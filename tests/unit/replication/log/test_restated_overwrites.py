@@ -1,0 +1,53 @@
+"""A SET survives a second failover although the first new leader had only its effect, and no entry for it."""
+
+import pytest
+
+from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
+
+
+def cut_off(world, machine, others):
+    world.cut |= {pair for one in others for pair in ((machine.member, one.member), (one.member, machine.member))}
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["elected", "isolated"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_set_that_is_confirmed_before_its_restated_key_commits_is_handed_over(seed, restarts):
+    world = started(seed)
+    leader, *others = leader_first(world)
+    assert ask(leader, "INCR", "n") == 1
+    world.run(1)
+    cut_off(world, leader, others)
+    assert ask(leader, "SET", "longest log", 1) == b"OK"
+    world.run(0.01)
+    last = replica_of(leader).copy.log.last
+    assert ask_until_stored(leader) == last
+    for machine in world.machines.values():
+        machine.kill()
+    world.run(0.1)
+    world.cut.clear()
+    leader.start()
+    others[0].start()
+    assert world.run(10, lambda: getattr(replica_of(leader).role, "is_elected", False), every_us=0)
+    cut_off(world, leader, others)
+    others[1].start()
+    assert world.run(1, lambda: replica_of(leader).copy.log.last > last, every_us=0)
+    if restarts:
+        leader.kill()
+        leader.start()
+    world.run(5)
+    assert ask(leader, "INCR", "k") == 11
+    assert ask(others[0], "INCR", "n", level="DC_QUORUM") == 2
+    world.cut.clear()
+    world.run(2)
+    settle(world)
+    assert [stored(one, "k") for one in (leader, *others)] == [b"11"] * 3
+
+
+def ask_until_stored(leader):
+    """Return the end of the log at the moment when the datastore has executed the SET."""
+    leader.pause_store(True)
+    assert ask(leader, "SET", "k", 10) == b"OK"
+    leader.pause_store(False)
+    assert leader.world.run(1, lambda: stored(leader, "k"), every_us=0)
+    return replica_of(leader).copy.log.last
