@@ -299,6 +299,9 @@ class Commands(Protocol):
     def sets_deadline(self, command: bytes) -> bool:
         """Whether it changes only the deadline of one key, and leaves no write if that key is missing."""
 
+    def for_client(self, write: Write) -> bytes:
+        """Return the commands with which a client in database 0 makes this overwrite."""
+
     def count_words(self, command: bytes) -> int:
         """Return the number of its arguments, without parsing them. Each command of a transaction is one."""
 

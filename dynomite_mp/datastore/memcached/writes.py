@@ -121,6 +121,9 @@ class MemcacheCommands:
         parts = [(group, request(name, *(key for _, key in run))) for group, run in runs]
         return parts, lambda replies: b"".join(one[: -len(END)] for one in replies if one.endswith(END)) + END
 
+    def for_client(self, write: Write) -> bytes:
+        return write[COMMAND]
+
     def count_words(self, command: bytes) -> int:
         return 1  # a write has one key
 

@@ -353,6 +353,10 @@ class RedisCommands:
 
         return list(zip(whole.groups, whole.frames, strict=True)), merged
 
+    def for_client(self, write: Write) -> bytes:
+        _, database, _, command, _, _ = write
+        return request(b"SELECT", database) + command + request(b"SELECT", 0) if database else command
+
     def count_words(self, command: bytes) -> int:
         return int(command[1 : command.index(b"\r")])
 

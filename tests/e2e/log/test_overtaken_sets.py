@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.datastore.redis.writes import RedisCommands
 from dynomite_mp.protocol.log.entries import OVERWRITE
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.log.set_aside import append_writes
@@ -51,7 +52,7 @@ def cluster(stage):
 
 
 def commands_in(text):
-    return [one.split() for one in text.split(";")]
+    return [tuple(one.split()) for one in text.split(";")]
 
 
 def run(client, commands):
@@ -126,7 +127,8 @@ def test_move_loses_no_concurrent_increment(cluster):
 def test_writes_that_are_set_aside_are_named_and_can_be_applied(cluster):
     node, other, _ = cluster.nodes
     path = Path(str(node.conf["data_dir"]), "set-aside")
-    append_writes(path.parent, [(OVERWRITE, number, (), request("SET", "k", number), b"", 0) for number in (1, 0)])
+    writes = [(OVERWRITE, number, (), request("SET", "k", number), b"", 0) for number in (1, 0)]
+    append_writes(path.parent, map(RedisCommands().for_client, writes))
 
     def is_named():
         return str(path) in other.command("recover", "--conf", str(other.conf_path), timeout_s=60).stdout

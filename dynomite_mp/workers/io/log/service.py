@@ -403,7 +403,7 @@ class LogService(LogHost):
         self._on_readable(all(self._readable.values()))
 
     def set_aside(self, writes: Sequence[Write]) -> None:
-        append_writes(self._context.data_dir, writes)
+        append_writes(self._context.data_dir, map(self.commands.for_client, writes))
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config

@@ -4,33 +4,26 @@ The file is a plain stream of the datastore's commands, so it can be sent to any
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from dynomite_mp.ipc.bulletin import SET_ASIDE, RecoveryRow
-from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, Write
-from dynomite_mp.protocol.redis.requests import request
 
 NAME: Final = "set-aside"
 
 
-def append_writes(data_dir: Path, writes: Sequence[Write]) -> None:
+def append_writes(data_dir: Path, commands: Iterable[bytes]) -> None:
     """Raises OSError, so that the outbox keeps writes for which the disk has no room."""
     path = data_dir / NAME
     path.touch(0o600)
     size_bytes = path.stat().st_size
     try:
         with path.open("ab") as file:
-            file.writelines(map(_in_database, writes))
+            file.writelines(commands)
     except OSError:
         os.truncate(path, size_bytes)
         raise
-
-
-def _in_database(write: Write) -> bytes:
-    database = write[DATABASE]
-    return request(b"SELECT", database) + write[COMMAND] + request(b"SELECT", 0) if database else write[COMMAND]
 
 
 def set_aside_rows(data_dir: Path) -> tuple[RecoveryRow, ...]:
