@@ -27,7 +27,7 @@ cdef inline uint64_t turned(uint64_t word, int bits) noexcept nogil:
     return word << bits | word >> (64 - bits)
 
 
-cdef inline void stir(uint64_t* v, int times) noexcept nogil:
+cdef inline void sip_rounds(uint64_t* v, int times) noexcept nogil:
     for _ in range(times):
         v[0] += v[1]
         v[2] += v[3]
@@ -54,14 +54,14 @@ cdef void hash_row(const uint64_t* seed, const char* key, size_t n, Row* row) no
             memcpy(&word, key + at, n - at)
             word |= <uint64_t>n << 56
         v[3] ^= word
-        stir(v, 1)
+        sip_rounds(v, 1)
         v[0] ^= word
         at += 8
     v[2] ^= 0xEE
-    stir(v, 3)
+    sip_rounds(v, 3)
     row.high = v[0] ^ v[1] ^ v[2] ^ v[3]
     v[1] ^= 0xDD
-    stir(v, 3)
+    sip_rounds(v, 3)
     row.low = v[0] ^ v[1] ^ v[2] ^ v[3]
 
 

@@ -117,9 +117,9 @@ def _note_rejection(
 ) -> None:
     for at, reply in replies.items():
         applied.refusal = trouble(reply).detail
-        if not writes[at][2]:
+        if not writes[at][KEYS]:
             raise trouble(reply) from None
-        for key in writes[at][2]:
+        for key in writes[at][KEYS]:
             rejected.setdefault(key, seqs[at])
 
 

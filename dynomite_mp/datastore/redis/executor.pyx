@@ -388,7 +388,7 @@ cdef class RedisExecutor:
         if are_plain(plan.given, replies):
             plan.writes = entry.checked(plan.given, KIND_OVERWRITE)
             return 0
-        for write, reply in zip([one for one in plan.given if one[3]], replies, strict=True):
+        for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
             kind, database, keys, command, _, deadline = write
             if reply[0] == c'-':
                 failed += keys

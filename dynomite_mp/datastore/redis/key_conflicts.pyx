@@ -209,7 +209,7 @@ cdef class KeyConflicts:
         """An overwrite, and on top of it the concurrent writes that are later."""
         later = later_than(self.writes, timestamp)
         changes = [one for one in later if changes_expiry(one[1])]
-        deadline = changes[-1][1][5] if changes else write[DEADLINE]
+        deadline = changes[-1][1][DEADLINE] if changes else write[DEADLINE]
         first = [write]
         if 0 < deadline <= now_ms:
             first, later = [write, *(replayed(changes[-1:]) or ())], survivors_of(later, deadline)
@@ -226,8 +226,8 @@ cdef class KeyConflicts:
     cdef list created(self, int64_t timestamp, tuple write):
         """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
         kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
-        earlier = (one for when, one in self.writes if when <= timestamp and not 0 < one[5] * 1000 <= timestamp)
-        if self.is_set or not self.writes or any(one[0] == CREATE or self.families - {"counter"} for one in earlier):
+        earlier = (one for when, one in self.writes if when <= timestamp and not 0 < one[DEADLINE] * 1000 <= timestamp)
+        if self.is_set or not self.writes or any(one[KIND] == CREATE or self.families - {"counter"} for one in earlier):
             return kept
         again = replayed(self.writes)
         _, database, keys, _, _, _ = write
@@ -241,7 +241,7 @@ cdef class KeyConflicts:
         if assigned > timestamp:
             return []
         kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
-        if is_set or not added or any(one[0] == CREATE and when <= timestamp for when, one in added):
+        if is_set or not added or any(one[KIND] == CREATE and when <= timestamp for when, one in added):
             return kept
         removal = REPLAY, write[DATABASE], write[KEYS], request(b"HDEL", found.head[1], field), b"", 0
         return [removal, *kept, *(replayed(added) or ())]
@@ -365,13 +365,13 @@ cdef list replayed(list writes):
             return None
         found, place, commands = PARSER.parsed(write), at, [write[COMMAND]]
         if write[KIND] == CREATE:
-            place, commands = assigned.get(found.fields[0], -1), [as_conditional(write)[3]]
+            place, commands = assigned.get(found.fields[0], -1), [as_conditional(write)[COMMAND]]
         elif found.meaning.action == "assign":
             assigned |= dict.fromkeys(found.fields, at)
         elif found.meaning.action == "expire":
             commands = [without_conditions(write)[3]]
         elif found.meaning.action == "append":
-            commands = [with_new_id(write, None)[3]]
+            commands = [with_new_id(write, None)[COMMAND]]
         elif found.meaning.action == "pop":
             commands = [request(b"LREM", found.head[1], 1, element) for element in removed_elements(write, found)]
         for command in commands:

@@ -331,7 +331,7 @@ class Arrivals:
         """The datastore refuses the value in its portable form too, so asking again would never end."""
         window = self._window.keys.get(key)
         requests = [item.write for item in window.items if item.write[KIND] == WANTED] if window is not None else []
-        if key in self._values and requests and unpack(requests[-1][4])[2] == PORTABLE:
+        if key in self._values and requests and unpack(requests[-1][EXPECTED])[2] == PORTABLE:
             self._host.count("log_incomplete_merges")
             return True
         return False

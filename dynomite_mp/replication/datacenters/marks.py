@@ -15,8 +15,10 @@ from dynomite_mp.protocol.log.entries import (
     KEYS,
     OVERWRITE,
     PUBLISHED,
+    REPLY,
     RESERVED,
     RESTATE,
+    SOURCE,
     WANTED,
     WRITES,
     Entry,
@@ -118,7 +120,7 @@ def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     """Return the keys that `note_marks` may need."""
     operations = [operation for entry in entries for operation in entry.operations]
     keys = {key for operation in operations for write in operation[WRITES] for key in write[KEYS]}
-    replies = (unpack(one[3]) for one in operations if one[5] == FROM_REMOTE_VALUE and one[3])
+    replies = (unpack(one[REPLY]) for one in operations if one[SOURCE] == FROM_REMOTE_VALUE and one[REPLY])
     return keys | {fields[2] for fields in replies if fields[3:] and fields[3]}
 
 

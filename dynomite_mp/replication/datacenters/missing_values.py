@@ -10,7 +10,7 @@ As in a key's marks, a whole value or a write of the shard's own clients ends th
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, OVERWRITE, WANTED, Entry, unpack
+from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, ORIGIN, OVERWRITE, WANTED, Entry, unpack
 
 STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
 ROW_BYTES: Final = 16
@@ -37,7 +37,7 @@ class MissingValues:
 
     def note(self, entry: Entry) -> None:
         """Requests are in an entry's last operation, which has no origin."""
-        if not (self.keys or (entry.operations and not entry.operations[-1][0])):
+        if not (self.keys or (entry.operations and not entry.operations[-1][ORIGIN])):
             return
         for _, _, _, _, writes, source in entry.operations:
             for kind, _, keys, _, content, _ in writes:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, entry_of
+from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOURCE, WRITES, entry_of
 from dynomite_mp.protocol.log.messages import Contents, RemoteStatus
 from dynomite_mp.replication.datacenters.origins import (
     MISSED_SWITCH,
@@ -46,7 +46,7 @@ def held_writes(copy: LocalCopy, place: int) -> dict[int, int]:
     if newest is None or copy.contents is Contents.UNKNOWN:
         return UNKNOWN
     number = copy.log.number_of(newest.seq)
-    has_writes = any(one[4] and one[5] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in newest.operations)
+    has_writes = any(one[WRITES] and one[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in newest.operations)
     held = number if has_writes else newest.seen.get(WRITTEN, number)
     return {HELD: held, HELD_BASE: _last_base(newest.seen, place)}
 

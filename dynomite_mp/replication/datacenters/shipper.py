@@ -194,7 +194,7 @@ class Shipper:
         for operation in entry.operations:
             own = operation[WRITES]
             if own and own[0][KIND] == RESTATE:
-                stale = {write[KEYS] for write in entry.operations[-1][4] if write[KIND] == WANTED}
+                stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
                 whole = by_first_key([write for write in own if write[KEYS] not in stale])
                 writes += [published(key, values, None, {}, Lifetime()) for key, values in whole.items()]
             elif operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE):

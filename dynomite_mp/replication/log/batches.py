@@ -40,6 +40,8 @@ from dynomite_mp.protocol.log.messages import (
     UNCONFIRMED,
     VALUES,
     WANT_KEYS,
+    Role,
+    role_of,
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
@@ -76,7 +78,7 @@ class Batches:
         self._executor = copy.datastore.executor()
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
-        self._unlogged = UnloggedOverwrites(copy, is_isolated=term < 0)
+        self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)
         self._later = LaterWrites(copy, self._began_us, env.commands.sets_deadline)

@@ -8,7 +8,7 @@ its log on to that replica, which then leads.
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Commands, Job
-from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED, START
+from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED, START, WRITES
 from dynomite_mp.protocol.log.messages import Contents, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
@@ -72,7 +72,7 @@ def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int)
     for page in copy.log.pages(copy.clean) if deadlines else ():
         for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
             deadlines |= {key: entry.present[key] for key in deadlines.keys() & entry.present}
-            for kind, _, keys, command, _, deadline in (write for one in entry.operations for write in one[4]):
+            for kind, _, keys, command, _, deadline in (write for one in entry.operations for write in one[WRITES]):
                 if deadline > 0 or kind == OVERWRITE or (command and commands.sets_deadline(command)):
                     deadlines |= dict.fromkeys(deadlines.keys() & keys, deadline)
         yield from copy.datastore.pause()
@@ -87,7 +87,7 @@ def _misses_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_m
     renewed: set[bytes] = set()
     for page in copy.log.pages(copy.clean):
         for entry in page:
-            for _, _, keys, command, _, deadline in (write for one in entry.operations for write in one[4]):
+            for _, _, keys, command, _, deadline in (write for one in entry.operations for write in one[WRITES]):
                 is_renewal = deadline > now_ms or (not deadline and command and commands.sets_deadline(command))
                 if not keys:
                     renewed.clear()

@@ -29,6 +29,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     KEYS,
     SOURCE,
+    TIMESTAMP,
     WRITES,
     Entry,
     Operation,
@@ -197,14 +198,15 @@ class HandOver:
             self._note_gap()
         self._read = page[-1].seq if page else self._read
         for entry in page or ():
-            if operations := [_whole(one) for one in entry.operations if one[5] not in NEVER_EARLY and one[4]]:
-                written = {key: one[2] for one in operations for write in one[4] for key in write[KEYS]}
+            early = [one for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
+            if operations := list(map(_whole, early)):
+                written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
                 payload = self._source, operations, entry.present
-                size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[4])
+                size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[WRITES])
                 fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))
                 self._flying_bytes += size
                 self._entries.take(fresh[-1])

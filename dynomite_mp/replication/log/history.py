@@ -29,7 +29,9 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     PUBLISHED,
     REPLAY,
+    REPLY,
     RESTATE,
+    SOURCE,
     TIMESTAMP,
     WRITES,
     Entry,
@@ -45,6 +47,7 @@ from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
 NOTE_BYTES: Final = 300  # in memory, beside its content
+
 
 @dataclass(slots=True)
 class Scan:
@@ -85,12 +88,12 @@ class StoredReplies:
                 elif operation[WRITES] and operation[WRITES][0][KIND] == RESTATE:
                     _forget_restated(found, {write[KEYS][0] for write in operation[WRITES]})
             scan.seq = page[-1].seq
-        return found[number][3] if number in found else None
+        return found[number][REPLY] if number in found else None
 
     def needs_majority(self, origin: int, number: int) -> bool:
         """Whether the request that `find` has just found would be dropped by a hand-over."""
         found = self._scans[origin][1].get(number) if origin in self._scans else None
-        return found is not None and found[5] == AT_QUORUM
+        return found is not None and found[SOURCE] == AT_QUORUM
 
     def forget_unused(self) -> None:
         self._scans = {origin: kept for origin, kept in self._scans.items() if kept[0].is_used}

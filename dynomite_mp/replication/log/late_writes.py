@@ -21,6 +21,7 @@ from dynomite_mp.protocol.log.entries import (
     KEYS,
     KIND,
     OVERWRITE,
+    TIMESTAMP,
     Operation,
     Write,
     entry_of,
@@ -83,7 +84,7 @@ class MissedWrites:
     def read_some(self) -> bool:
         """Return whether it has reached the end of the log."""
         for entry in self.scan.next_entries(self._copy.log):
-            times = [one[2] for one in entry.operations if one[2]] or [entry.clock]
+            times = [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
             self.known_us = min(self.known_us, max(times) or self.known_us)
             keys = self._transactions.keys() & entry.keys
             keys |= {ALL_KEYS} if may_write_any_key(entry) else set()

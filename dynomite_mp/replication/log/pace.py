@@ -5,7 +5,7 @@ silence then proves nothing, so a node that depends on such a peer probes it. A 
 is answered with a heartbeat at once.
 
 Invariants:
-- news goes to every node at once;
+- an update goes to every node at once;
 - a step of the clock renews all samples that the peers have of it, because they compute timestamps from those;
 - a slow peer loses its route only if it leaves a probe unanswered, closes its connection, or no longer hears this node;
 - a peer that a request waits for is probed with every heartbeat, so it fails as soon as a replica would.
@@ -49,7 +49,7 @@ class Pace:
         for member, peer in peers.all.items():
             is_probed = member in awaited
             if peer.is_slow and not is_probed:
-                # A partition seldom affects one peer alone. And frequent news would pass for answers to lost probes.
+                # A partition seldom affects one peer alone. And frequent updates would pass for answers to lost probes.
                 is_alert = bool(overdue) or (is_new and now_ms < peer.told_ms + peer.silence_ms)
                 is_probed = self._needs_probe(peer, now_ms, is_alert=is_alert)
             if is_probed and peer.is_current and now_ms >= peer.probed_ms + DUE * beat_ms:

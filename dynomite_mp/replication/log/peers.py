@@ -134,7 +134,7 @@ class Peers:
         self.awaited.update(one for one in members if one in self.all and self.all[one].is_slow)
 
     def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
-        """Returns whether it has any news but the progress of replicas that have a leader."""
+        """Returns whether it has any update but the progress of replicas that have a leader."""
         peer = self.all[member]
         if heartbeat.boot == peer.newest[0] and heartbeat.sent_us < peer.newest[1]:
             return False  # it was overtaken on another route
@@ -175,7 +175,7 @@ class Peers:
             peer.echo_us = None if peer.echo_us is None else peer.echo_us + by_us
 
     def refresh(self, now_ms: float) -> bool:
-        """Finds the routes anew. Returns whether there is news for the other nodes."""
+        """Finds the routes anew. Returns whether there is an update for the other nodes."""
         hears, hears_directly = [], []
         for member, peer in self.all.items():
             since_ms = now_ms - peer.silence_ms

@@ -13,7 +13,7 @@ from collections.abc import Collection
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import CANCELLED, KIND, RESTATE, WRITES, Write, entry_of
-from dynomite_mp.protocol.log.messages import BLIND
+from dynomite_mp.protocol.log.messages import BLIND, Role, role_of
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -55,7 +55,7 @@ class UnloggedOverwrites:
     def _only_restated(self, origin: int, since: int) -> Job[range]:
         """Only the first entry of an epoch claims requests that the log lacks."""
         log, claims = self._copy.log, {}
-        firsts = [seq for term, seq in log.terms if term > 0 and seq > self._copy.commit]
+        firsts = [seq for term, seq in log.terms if role_of(term) is Role.LEADER and seq > self._copy.commit]
         for entry in (entry_of(packed) for seq in firsts for packed in log.read(seq, 0)):
             if any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
                 claims[entry.seq] = entry.origins.get(origin, 0)

@@ -23,6 +23,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
+    KIND,
     RELOAD,
     RESERVED,
     RESTATE,
@@ -154,7 +155,7 @@ class OldWrites:
         for own, request, timestamp, reply, writes, source in operations:
             if timestamp <= self._map.switched_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 continue
-            parts = [one for whole in writes if whole[0] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
+            parts = [one for whole in writes if whole[KIND] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
             for kind, _, (key, *_), *_ in parts:
                 if kind == RELOAD or key in self._whole:
                     self._whole[key] = max(timestamp, self._whole.get(key, 0))
