@@ -21,7 +21,8 @@ from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Interrup
 from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.datastore.memcached.keyspace import KeyPage
 from dynomite_mp.enums import DataStore
-from dynomite_mp.protocol.log.entries import Entry, Write
+from dynomite_mp.protocol.log.entries import CANCELLED, EXPECTED, WRITES, Entry, Write, is_kept
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.client_text import requests_in
 from dynomite_mp.protocol.redis.framer import ReplyFramer
 from dynomite_mp.protocol.redis.requests import request
@@ -284,10 +285,24 @@ def eviction_leaves_no_wrong_value(connect: Connect, server: Server, other: Serv
         assert leader.direct.read(KEYS[1:3]) == [b"6", b"6"]
 
 
+def a_write_that_is_kept_for_a_hand_over_is_logged_and_not_executed(
+    connect: Connect, server: Server, other: Server
+) -> None:
+    leader, follower = connect(server, is_cleared=True), connect(other, is_cleared=True)
+    kept = pack(leader.lead([leader.direct.setting(b"k", 1)]).operations[0][WRITES])
+    follower.follow(leader.lead([leader.direct.setting(b"k", 2)]), leader)
+    executor = leader.store.executor()
+    work = executor.prepare_writes([(CANCELLED, 0, (), b"", kept, 0)])
+    leader.run(executor.run([work], b"record", now_ms))
+    assert [write[EXPECTED] for write in work.writes if is_kept(write)] == [kept]
+    follower.follow(Entry(1, 1, 0, [(0, 0, 0, b"", work.writes, 0)]), leader)
+    assert leader.direct.read([b"k"]) == follower.direct.read([b"k"]) == [b"2"]
+
+
 CHECKS: Final = (
     position_is_atomic_when_a_connection_ends, position_is_atomic_when_the_datastore_is_killed,
     an_earlier_connection_cannot_write_unnoticed, an_entry_has_one_time, values_are_complete,
-    eviction_leaves_no_wrong_value,
+    eviction_leaves_no_wrong_value, a_write_that_is_kept_for_a_hand_over_is_logged_and_not_executed,
 )  # fmt: skip
 
 

@@ -40,7 +40,20 @@ from dynomite_mp.datastore.memcached.writes import (
     miss,
 )
 from dynomite_mp.datastore.work import Executed, Work
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECT, KEYS, KIND, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    EXPECT,
+    EXPECTED,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RESERVED,
+    Write,
+    is_kept,
+    kept_with_key,
+)
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
@@ -122,6 +135,10 @@ class MemcacheExecutor:
         return True
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
+        if len(writes) == 1 and not writes[0][COMMAND] and is_kept(writes[0]):
+            work = Work(True, (), [], len(writes[0][EXPECTED]))
+            work.writes = [write for write in map(kept_with_key, writes) if write[KEYS]]
+            return work
         writes = [write for write in writes if write[COMMAND]]
         steps = [Step(write[COMMAND], words_in(write[COMMAND]), write[KIND]) for write in writes]
         is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
@@ -155,7 +172,7 @@ class MemcacheExecutor:
         replies = iter((yield from self._send(steps, record, sent_ms, is_last=is_last)))
         now_ms = clock_ms()
         for work in works:
-            writes: list[Write] = []
+            writes: list[Write] = [] if work.plan else list(work.writes)
             for step in work.plan:
                 is_new = step.hides_creation and next(replies).startswith(b"NF")
                 reply = next(replies)

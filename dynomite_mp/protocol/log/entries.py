@@ -107,6 +107,21 @@ def entry_of(packed: bytes) -> Entry:
     return Entry(*unpack(packed))
 
 
+def is_kept(write: Write) -> bool:
+    """Whether it only keeps writes for a hand-over, packed in place of its reply. Restated values have their effect."""
+    if write[KIND] == REPLAY:  # see kept_with_key
+        return not write[COMMAND] and bool(write[EXPECTED])
+    return write[KIND] == CANCELLED and not write[KEYS]
+
+
+def kept_with_key(write: Write) -> Write:
+    """Return the form of a kept write for memcached, whose followers take any write without a key for a flush.
+
+    It is a REPLAY, because the merge rules of release 0.3.0 skip that kind, and fail on a CANCELLED write.
+    """
+    return REPLAY, 0, unpack(write[EXPECTED])[0][KEYS], b"", write[EXPECTED], 0
+
+
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
     write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""

@@ -22,6 +22,7 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Write,
     entry_of,
+    is_kept,
 )
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, RemoteStatus, Replies, known
 from dynomite_mp.protocol.log.packing import pack
@@ -197,7 +198,7 @@ class Shipper:
                 stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
                 whole = by_first_key([write for write in own if write[KEYS] not in stale])
                 writes += [published(key, values, None, {}, Lifetime()) for key, values in whole.items()]
-            elif operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE):
+            elif own and operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) and not is_kept(own[0]):
                 writes += [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
         if self._owns is None:
             return writes

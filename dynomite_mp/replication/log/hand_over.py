@@ -23,8 +23,8 @@ from typing import Final
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
-    CANCELLED,
     COMMAND,
+    EXPECTED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -34,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Operation,
     Write,
+    is_kept,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
@@ -281,5 +282,5 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
 
 def _whole(operation: Operation) -> Operation:
     """With its writes, if a merge has put them aside because restated values had their effect."""
-    kind, _, keys, _, kept, _ = operation[WRITES][0]
-    return (*operation[:4], unpack(kept), operation[SOURCE]) if kind == CANCELLED and not keys else operation
+    first = operation[WRITES][0]
+    return (*operation[:4], unpack(first[EXPECTED]), operation[SOURCE]) if is_kept(first) else operation
