@@ -53,6 +53,7 @@ class Upkeep:
         self._writing: Future[None] | None = None
         self._unwritten: tuple[Checkpoint, bytes, int] | None = None
         self._unwritten_bytes = 0
+        (self._stored_state,) = data.engine.get([layout.STATE_ROW])
         self._dropping: Future[int] | None = None
         self._compacting: Future[None] | None = None
         self._converting: Future[bool] | None = None
@@ -204,6 +205,7 @@ class Upkeep:
                 self._sweep_at = min(self._sweep_at, layout.expiry_row(first_ms, b""))
                 self._sweep_ms = min(self._sweep_ms, first_ms)
             self._records.changes_stored()
+            self._stored_state = self._unwritten[1]
             self.pace.ended(time.monotonic())
             self._unwritten, self._stored_spaces = None, self._written_spaces
             self._checkpoints += 1
@@ -249,6 +251,8 @@ class Upkeep:
                 raise
             except Exception as problem:  # each engine has its own errors; the next start waits for space if need be
                 raise StoreError(f"{data.options.engine} cannot be reopened: {problem}") from problem
+            if data.engine.get([layout.STATE_ROW])[0] not in (self._stored_state, self._unwritten[1]):
+                raise StoreError(f"another program has changed {data.options.engine_directory}")
             self._start_writer()
 
     # ---- memory

@@ -13,6 +13,7 @@ from berkeleydb import db
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.disk.engines.data_file import DataFile
 
 ROWS_AT_ONCE: Final = 64
 CACHE_BYTES_LEAST: Final = 1 << 20  # with only a few pages, a write sleeps until one of them is free
@@ -36,6 +37,8 @@ class Opened:
         self._db = db.DB(self._home)
         self._db.set_pagesize(8192)
         self._db.open("records.db", dbtype=db.DB_BTREE, flags=db.DB_CREATE | db.DB_AUTO_COMMIT | db.DB_THREAD)
+        self._db.sync()  # otherwise a read could flush a page
+        self._file = DataFile(options.engine_directory / "records.db")
 
     def __enter__(self) -> None:
         with self._door:  # for fairness: a thread that returns queues behind one that is waiting
@@ -45,10 +48,12 @@ class Opened:
         self._turn.release()
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        self._file.check()
         with self:
             return list(map(self._db.get, rows))
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        self._file.check()
         found: list[tuple[bytes, bytes]] = []
         with self:
             cursor = self._db.cursor()
@@ -74,10 +79,11 @@ class Opened:
         return [one for one in found if one is not None]
 
     def write(self, changes: Changes) -> None:
-        for part in batches(changes, ROWS_AT_ONCE):
-            with self:
-                self._write(part)
-        self._home.txn_checkpoint(0, 0, db.DB_FORCE)
+        with self._file.writing():
+            for part in batches(changes, ROWS_AT_ONCE):
+                with self:
+                    self._write(part)
+            self._home.txn_checkpoint(0, 0, db.DB_FORCE)
 
     def _write(self, changes: Changes) -> None:
         writing = self._home.txn_begin(None, db.DB_TXN_NOSYNC)
@@ -96,7 +102,7 @@ class Opened:
         pass
 
     def check(self) -> None:
-        pass
+        self._file.check()
 
     def reopen(self) -> None:
         """After a failed write to its log, Berkeley DB may need a recovery, which runs when it is opened."""
@@ -104,5 +110,6 @@ class Opened:
         self._open()
 
     def close(self) -> None:
+        self._file.close()
         self._db.close()
         self._home.close()

@@ -10,6 +10,7 @@ import lmdb
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import Changes
 from dynomite_mp.disk.engines.batches import batches
+from dynomite_mp.disk.engines.data_file import DataFile
 
 MAP_MOST: Final = 1 << 45
 PAGE_COST: Final = 4096  # a changed page stays in memory until its transaction ends
@@ -25,13 +26,16 @@ class Opened:
         map_bytes = min(2 * shutil.disk_usage(options.directory).total, MAP_MOST)  # addresses, not memory
         self._db: Any = lmdb.open(str(options.engine_directory), map_size=map_bytes, readahead=False, mode=0o700)
         self._db.reader_check()
+        self._file = DataFile(options.engine_directory / "data.mdb")
         self._pages_most = max(options.cache_bytes // 8 // PAGE_COST, 1)
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
+        self._file.check()
         with self._db.begin() as reading:
             return list(map(reading.get, rows))
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
+        self._file.check()
         with self._db.begin() as reading:
             cursor = reading.cursor()
             return list(itertools.islice(cursor, count)) if cursor.set_range(position) else []
@@ -48,20 +52,21 @@ class Opened:
         return found
 
     def write(self, changes: Changes) -> None:
-        left = iter(changes)
-        while (first := next(left, None)) is not None:
-            with self._db.begin(write=True) as writing:
-                for part in batches(itertools.chain([first], itertools.islice(left, self._pages_most))):
-                    writing.cursor().putmulti([change for change in part if change[1] is not None])
-                    for row, value in part:
-                        if value is None:
-                            writing.delete(row)
+        with self._file.writing():
+            left = iter(changes)
+            while (first := next(left, None)) is not None:
+                with self._db.begin(write=True) as writing:
+                    for part in batches(itertools.chain([first], itertools.islice(left, self._pages_most))):
+                        writing.cursor().putmulti([change for change in part if change[1] is not None])
+                        for row, value in part:
+                            if value is None:
+                                writing.delete(row)
 
     def compact(self) -> None:
         pass
 
     def check(self) -> None:
-        pass
+        self._file.check()
 
     def reopen(self) -> None:
         """Open the database again, so that its map grows if the disk has been enlarged."""
@@ -69,4 +74,5 @@ class Opened:
         self._open()
 
     def close(self) -> None:
+        self._file.close()
         self._db.close()

@@ -8,11 +8,19 @@ A committed write is on disk only if the server has `innodb_flush_log_at_trx_com
 A lease keeps other nodes out. It is a named lock (GET_LOCK) on a connection that the server closes after LEASE_S of
 silence, so it ends even if this machine loses power. A child process renews it (mysql_lease.py). All writes use that
 connection, so a node that has lost the lease cannot write.
+
+The lease does not stop the restore of an SQL dump. So the last row of each table is a version, which every write
+raises: a counter (8), and random bytes of the store's process (8). Earlier releases have no such rows.
+
+Invariants:
+- A read or write succeeds only on the rows that this store has left. It checks the version in its own transaction.
+- The store opens only tables with equal versions. A dump restores that row last, so an incomplete table lacks it.
 """
 
 import contextlib
 import hashlib
 import logging
+import secrets
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,12 +47,20 @@ TABLES: Final = (
     "records (k VARBINARY(32) PRIMARY KEY, v MEDIUMBLOB)",
     "parts (k VARBINARY(32), n INT, v MEDIUMBLOB NOT NULL, PRIMARY KEY (k, n))",
 )
+VERSION_ROW: Final = b"\xff" * 32
+VERSION_KEY: Final = f"x'{VERSION_ROW.hex()}'"
+REPLACED: Final = "another client has replaced its tables"
 
 # Error numbers of MySQL and MariaDB.
 ACCESS_DENIED, UNKNOWN_DATABASE = 1045, 1049
 BUSY: Final = frozenset({1040, 1047, 1203, 1205, 1226})  # too many connections, Galera not ready, lock wait timeout
 READ_ONLY: Final = frozenset({1015, 1036, 1290, 1792, 1836, 1874})
 FULL: Final = frozenset({1021, 1114})
+DROPPED: Final = frozenset({UNKNOWN_DATABASE, 1146, 1412})  # no such table, or it was created during the statement
+
+
+class Incomplete(StoreError):
+    """The tables are not of the same moment."""
 
 
 def _literal(data: bytes) -> str:
@@ -64,6 +80,16 @@ def _rows(connection: Any, statement: str, arguments: Sequence[object] | None = 
         return list(cursor.fetchall())
 
 
+def _version_of(connection: Any, table: str) -> bytes:
+    """Return b"" if the table or its version is missing."""
+    try:
+        return b"".join(value for (value,) in _rows(connection, f"SELECT v FROM {table} WHERE k = {VERSION_KEY}"))
+    except pymysql.MySQLError as problem:
+        if problem.args[0] not in DROPPED:
+            raise
+        return b""
+
+
 class Opened:
     """Has one connection for the lease and all writes, and one for each thread that reads."""
 
@@ -71,6 +97,8 @@ class Opened:
         self._options = options
         self._password = (options.password or "").encode()  # PyMySQL would encode text as Latin-1
         self._readers: dict[int, Any] = {}  # by thread
+        self._version = b""  # the last one that is known to be committed
+        self._nonce = secrets.token_bytes(8)
         place = f"the database {options.database} at {options.server}"
         self._lease = Lease(self._wait_until_writable(), place, RENEW_S, SILENT_S)
         self._confirmed_s = time.monotonic()
@@ -81,6 +109,7 @@ class Opened:
         """Return the connection that holds the lease.
 
         Wait for a server that is down, busy or read-only: it may be starting, or in the middle of a failover.
+        Also wait for the end of a restore.
         """
         options, said = self._options, ""
         while True:
@@ -90,6 +119,9 @@ class Opened:
                     self._prepare(connection)
                     on_error.pop_all()
                 return connection
+            except Incomplete as problem:
+                if said != (said := str(problem)):
+                    log.warning("%s", problem)
             except pymysql.MySQLError as problem:
                 if not (is_gone(problem) or problem.args[0] in BUSY | READ_ONLY | FULL):
                     hint = "see datastore_user, datastore_password and datastore_database"
@@ -152,12 +184,22 @@ class Opened:
         self._part_bytes = min(PART_BYTES, (self._list_bytes - STATEMENT_OVERHEAD) // 2)  # a byte takes two digits
         self._take_lease(connection)
         ((self._holder,),) = _rows(connection, "SELECT IS_USED_LOCK(%s)", (_lock_name(options.database),))
+        self._version = self._stored_version(connection)  # first, because a restore creates the tables itself
         for table in TABLES:
             _rows(connection, f"CREATE TABLE IF NOT EXISTS {table} ENGINE=InnoDB")
         _rows(connection, "DELETE FROM records WHERE k = ''")  # there is no such row; a read-only server refuses
-        self._large = {row for (row,) in _rows(connection, "SELECT DISTINCT k FROM parts")}
+        self._large = {row for (row,) in _rows(connection, "SELECT DISTINCT k FROM parts")} - {VERSION_ROW}
         if flushes not in (1, 3):
             log.warning("innodb_flush_log_at_trx_commit is %d: a loss of power costs this node all keys", flushes)
+
+    def _stored_version(self, connection: Any) -> bytes:
+        version, options = _version_of(connection, "parts"), self._options
+        if version != _version_of(connection, "records"):
+            raise Incomplete(
+                f"the database {options.database} at {options.server} is incomplete; waiting for the end of a restore",
+                "if none is running, restore a whole dump, or drop the database to give up its keys",
+            )
+        return version
 
     # ---- the lease
 
@@ -192,8 +234,8 @@ class Opened:
                 raise self._lease.lose("the server has released its lock")
             self._confirmed_s = now_s
 
-    def _execute(self, statement: str) -> None:
-        self._lease.execute(statement, confirm=self._confirm_while_waiting)
+    def _execute(self, statement: str) -> int:
+        return self._lease.execute(statement, confirm=self._confirm_while_waiting)
 
     def _confirm_while_waiting(self) -> None:
         log.warning("a write is still waiting for MySQL at %s", self._options.server)
@@ -217,13 +259,25 @@ class Opened:
         except pymysql.MySQLError as problem:
             if is_gone(problem) or problem.args[0] in BUSY:
                 raise ConnectionError(f"MySQL at {self._options.server} is gone: {problem}") from problem
+            if problem.args[0] in DROPPED:
+                raise self._lease.lose(REPLACED) from problem
             raise
+
+    def _read_current(self, statement: str) -> list[tuple[bytes, Any]]:
+        """Run a query that also selects the version, and return its other rows. A write may commit meanwhile."""
+        known = self._version
+        found = self._read(statement)
+        version = next((value for row, value in reversed(found) if row == VERSION_ROW), b"")
+        if version != known and not (version > known and version.endswith(self._nonce)):
+            raise self._lease.lose(REPLACED)
+        return [pair for pair in found if pair[0] != VERSION_ROW]
 
     def _whole(self, found: list[tuple[bytes, Any]]) -> list[tuple[bytes, bytes]]:
         return [pair if pair[1] is not None else (pair[0], self._from_parts(pair[0])) for pair in found]
 
     def _from_parts(self, row: bytes) -> bytes:
-        return b"".join(part for _, part in self._read(f"SELECT k, v FROM parts WHERE k = {_literal(row)} ORDER BY n"))
+        found = self._read_current(f"SELECT k, v FROM parts WHERE k IN ({_literal(row)},{VERSION_KEY}) ORDER BY k, n")
+        return b"".join(part for _, part in found)
 
     def _lists(self, items: Iterable[str]) -> Iterator[str]:
         """Join items with commas into lists that each fit into one statement."""
@@ -241,12 +295,14 @@ class Opened:
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:
         found: dict[bytes, bytes] = {}
         for listed in self._lists(map(_literal, rows)):
-            found.update(self._whole(self._read(f"SELECT k, v FROM records WHERE k IN ({listed})")))
+            some = self._read_current(f"SELECT k, v FROM records WHERE k IN ({listed},{VERSION_KEY})")
+            found.update(self._whole(some))
         return list(map(found.get, rows))
 
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
-        found = self._read(f"SELECT k, v FROM records WHERE k >= {_literal(position)} ORDER BY k LIMIT {count}")
-        return self._whole(found)
+        page = f"SELECT k, v FROM records WHERE k >= {_literal(position)} ORDER BY k LIMIT {count}"
+        found = self._read_current(f"({page}) UNION ALL (SELECT k, v FROM records WHERE k = {VERSION_KEY})")
+        return self._whole(sorted(found))
 
     # ---- writing
 
@@ -255,16 +311,31 @@ class Opened:
         shrunk: list[bytes] = []
         self._execute("BEGIN")
         try:
+            version = self._raise_version()
             for part in batches(changes):
                 for statement in self._statements(part):
                     self._execute(statement)
                 small = (row for row, value in part if len(value or b"") <= self._part_bytes)
                 shrunk += self._large.intersection(small)
             self._execute("COMMIT")
-        except pymysql.MySQLError:
+        except pymysql.MySQLError as problem:
             self._execute("ROLLBACK")
+            if problem.args[0] in DROPPED:
+                raise self._lease.lose(REPLACED) from problem
             raise
+        self._version = version
         self._large.difference_update(shrunk)
+
+    def _raise_version(self) -> bytes:
+        """Return the transaction's version. From here to its end, the server lets nobody drop the tables."""
+        version = (int.from_bytes(self._version[:8]) + 1).to_bytes(8) + self._nonce
+        new, known = _literal(version), _literal(self._version)
+        for table, key in (("parts", f"{VERSION_KEY},0"), ("records", VERSION_KEY)):  # in the order of a dump's locks
+            update = f"UPDATE {table} SET v = {new} WHERE k = {VERSION_KEY} AND v = {known}"
+            if not self._execute(update if self._version else f"INSERT IGNORE INTO {table} VALUES ({key},{new})"):
+                self._execute("ROLLBACK")
+                raise self._lease.lose(REPLACED)
+        return version
 
     def _statements(self, changes: Changes) -> Iterator[str]:
         if self._large:

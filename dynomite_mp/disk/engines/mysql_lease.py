@@ -55,8 +55,8 @@ class Lease:
                 os._exit(0)
         child_end.close()
 
-    def execute(self, statement: str, confirm: Callable[[], object]) -> None:
-        """Raise ConnectionError if the lease is lost, and MySQLError if the server refuses the statement.
+    def execute(self, statement: str, confirm: Callable[[], object]) -> int:
+        """Return the number of changed rows. Raise ConnectionError if the lease is lost, or the server's MySQLError.
 
         A statement has no timeout, because it may wait for the lock of a backup. After each `silent_s` without a reply,
         `confirm` is called. It must raise unless the server still has the lease.
@@ -68,7 +68,7 @@ class Lease:
                 self._pipe.send(statement)
             while not self._pipe.poll(self._silent_s):
                 confirm()
-            self._receive()
+            return self._receive()
 
     def check(self) -> None:
         """Raise ConnectionError if the lease is known to be lost. It does not block."""
@@ -86,13 +86,14 @@ class Lease:
         self._lost = ConnectionError(f"the lease on {self._place} is lost: {why}")
         return self._lost
 
-    def _receive(self) -> None:
+    def _receive(self) -> int:
         try:
-            problem = self._pipe.recv()
+            result = self._pipe.recv()
         except (EOFError, OSError) as ended:
             raise self.lose("its process has ended") from ended
-        if problem is not None:
-            raise self.lose(problem) if is_gone(problem) else problem
+        if isinstance(result, int):
+            return result
+        raise self.lose(result) if is_gone(result) else result
 
     def close(self) -> None:
         with self._pipe_lock, self._pipe, contextlib.suppress(ConnectionError):  # the process may have ended
@@ -101,7 +102,7 @@ class Lease:
 
 
 def _hold(connection: Any, pipe: Connection, renew_s: float, silent_s: float) -> None:
-    """Answer each statement with its error or None. Also send the error of a renewal that finds the connection lost."""
+    """Answer each statement with its error or row count. Also send a renewal's error if the connection is lost."""
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     for number in (signal.SIGTERM, signal.SIGINT):  # a store that stops needs the lease for its last checkpoint
         signal.signal(number, signal.SIG_IGN)
@@ -120,7 +121,7 @@ def _hold(connection: Any, pipe: Connection, renew_s: float, silent_s: float) ->
                 pipe.send(problem)
                 return
             if not is_renewal:
-                pipe.send(problem)
+                pipe.send(problem or connection.affected_rows())
             elif problem is not None:
                 log.warning("MySQL refuses the statement that renews the lease: %s", problem.args[-1])
                 failed_renewal = problem

@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import os
 import shutil
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -48,6 +49,12 @@ class Server:
 
     def store(self, directory, database):
         return DiskStore("mysql", directory, server=self.address).using(user="node", database=database)
+
+    def dump(self, *names):
+        return subprocess.check_output(["mariadb-dump", "--no-defaults", "-uroot", "-S", self._socket_path, *names])
+
+    def restore(self, name, dump):
+        subprocess.run(["mariadb", "--no-defaults", "-uroot", "-S", self._socket_path, name], input=dump, check=True)
 
     def kill_lease(self, database):
         ((holder,),) = self.sql(f"SELECT IS_USED_LOCK('dynomite-mp:{database}')")
@@ -151,7 +158,7 @@ def test_a_store_restarts_while_its_checkpoint_waits_for_a_row_lock(server, tmp_
         with server.connect() as backup:
             backup.query("SELECT * FROM copied.records LOCK IN SHARE MODE")  # as INSERT ... SELECT does
             store.call("SET", "key", "kept"), store.call("BGSAVE")
-            wait_for(lambda: "INSERT INTO records" in str(server.sql("SHOW PROCESSLIST")))
+            wait_for(lambda: "UPDATE records" in str(server.sql("SHOW PROCESSLIST")))
             store.child.process.terminate()
             assert store.child.process.wait(20) == 0
             child = store.launch()
@@ -213,7 +220,8 @@ def test_statements_fit_into_a_small_max_allowed_packet(server, packet_bytes):
         engine.write(sorted(rows.items()))
         assert list(engine.get(list(rows))) == list(rows.values())
         engine.write([(row, None) for row in sorted(rows)])
-        assert engine.after(b"\0", 5) == [] and server.sql(f"SELECT * FROM packet{packet_bytes}.parts") == ()
+        assert engine.after(b"\0", 5) == []
+        assert server.sql(f"SELECT k FROM packet{packet_bytes}.parts") == ((mysql.VERSION_ROW,),)
         engine.close()
 
 
@@ -270,7 +278,7 @@ def test_a_store_refuses_a_database_that_is_not_its_own_and_keeps_its_journal(se
             assert "is no copy of it" in refusal(staging, database="shop")
             shutil.rmtree(staging.directory), staging.directory.mkdir()
             assert "belongs to the cluster 'shop'" in refusal(staging)
-        server.sql("DROP TABLE shpo.records"), server.sql("RENAME TABLE shop.records TO shpo.records")
+        server.restore("shpo", server.dump("shop"))
         assert shop.using(cluster_names=("renamed",)).start().call("GET", "key") == b"in the journal"
 
 
@@ -293,4 +301,42 @@ def test_after_a_kill_in_a_checkpoint_a_start_with_another_directory_has_an_exac
     with server.store(tmp_path / "old", "interrupted") as store:
         disk_positions.end_in_checkpoint(store, 1, 900)
     with server.store(tmp_path / "new", "interrupted") as store:
+        assert disk_positions.verdict(store) == "exact"
+
+
+USES = {
+    "get": lambda engine: engine.get([b"row"]),
+    "after": lambda engine: engine.after(b"\0", 1),
+    "write": lambda engine: engine.write([(b"position", b"new")]),
+}
+
+
+@pytest.mark.parametrize("use", USES)
+@pytest.mark.parametrize("change", ["parts", "records", "TRUNCATE records", "DROP TABLE records"])
+def test_an_engine_neither_reads_nor_writes_a_table_that_was_replaced(server, change, use):
+    with contextlib.closing(server.open(database := f"{use} {change}")) as engine:
+        engine.write([(b"row", b"old" * 200_000)])
+        script = change.encode() if " " in change else server.dump(database, change)
+        engine.write([(b"row", b"new" * 200_000)])
+        server.restore(database, script)
+        with pytest.raises(ConnectionError, match="replaced its tables"):
+            USES[use](engine)
+
+
+def test_a_store_waits_for_the_end_of_a_restore_and_then_has_the_position_of_the_dump(server, tmp_path):
+    with server.store(tmp_path / "store", "restored") as store:
+        disk_positions.write_round(store, 1)
+        store.checkpoint()
+        identity, dump = store.figure("run_id"), server.dump("restored", "records")
+        parts = server.dump("restored", "parts")
+        disk_positions.write_round(store, 2)
+        store.checkpoint()
+        server.restore("restored", parts)
+        with contextlib.suppress(OSError):
+            store.call("BGSAVE")
+        wait_for(lambda: not store.child.alive(), 30)
+        store.launch()
+        wait_for(lambda: "waiting for the end of a restore" in store.log(), 60)
+        server.restore("restored", dump)
+        assert wait_for(lambda: store.figure("run_id"), 60) != identity
         assert disk_positions.verdict(store) == "exact"

@@ -1,0 +1,53 @@
+"""An older copy of the engine's files is put back while the store runs. The position must then describe that copy."""
+
+import contextlib
+import shutil
+import signal
+
+import pytest
+
+from tests.kit.load.disk_store import DiskStore, lacks
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.disk_positions import verdict, write_round
+
+FAILING = """
+import os
+from dynomite_mp.disk.checked_engine import CheckedEngine
+write = CheckedEngine.write
+def failing_once(self, changes):
+    if os.path.exists({trigger!r}):
+        os.unlink({trigger!r})
+        raise OSError("the disk has failed")
+    write(self, changes)
+CheckedEngine.write = failing_once
+"""
+
+
+@pytest.mark.parametrize("how", ["in place", "before a reopen"])
+@pytest.mark.parametrize("engine", ["lmdb", "berkeleydb"])
+def test_the_store_ends_and_starts_from_the_position_of_the_copy(engine, how, tmp_path):
+    if lacks(engine):
+        pytest.skip(lacks(engine))
+    store, copy, trigger = DiskStore(engine, tmp_path / "store"), tmp_path / "copy", tmp_path / "trigger"
+    store.preamble, files = FAILING.format(trigger=str(trigger)), store.options.engine_directory
+    with store:
+        write_round(store, 1)
+        store.checkpoint()
+        store.end()
+        shutil.copytree(files, copy)
+        write_round(store.start(), 2)
+        store.checkpoint()
+        store.end()
+        identity = store.start().figure("run_id")
+        wait_for(lambda: store.figure("disk_checkpoints") == "1", 60)  # that of the start, so none is under way
+        store.child.process.send_signal(signal.SIGSTOP)
+        if how == "before a reopen":
+            shutil.rmtree(files)
+            trigger.touch()
+        shutil.copytree(copy, files, dirs_exist_ok=True)
+        store.child.process.send_signal(signal.SIGCONT)
+        with contextlib.suppress(OSError):
+            store.call("BGSAVE")
+        wait_for(lambda: not store.child.alive(), 15, "the end of the store")
+        assert "another program has changed" in store.log()
+        assert store.start().figure("run_id") != identity and verdict(store) == "exact"
