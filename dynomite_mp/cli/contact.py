@@ -63,8 +63,10 @@ def ask(contact: Contact, method: str, path: str) -> Any:
         cluster_of(contact)
     status, answer = contact.admin.http(method, path, contact.headers, TIMEOUT_S)
     body = answer.decode()
+    if status == http.HTTPStatus.NOT_FOUND:
+        raise UnknownPathError(f"{body.strip()}. If {contact.admin.address} runs an earlier release, name another node")
     if status != http.HTTPStatus.OK:
-        raise (UnknownPathError if status == http.HTTPStatus.NOT_FOUND else RefusedError)(body.strip())
+        raise RefusedError(body.strip())
     return json.loads(body) if body.startswith("{") else {}
 
 

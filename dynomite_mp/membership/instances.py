@@ -22,6 +22,8 @@ class Instance(NamedTuple):
     member: str = ""
     """Empty for a node that is not a member."""
     address: str = ""
+    takeover_ms: int = 0
+    """See node.takeovers."""
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(self))
@@ -39,8 +41,8 @@ class Verdict(IntEnum):
 def instance_in(packed: bytes) -> Instance:
     """Return an empty instance for a node that names none. A later release may add fields."""
     try:
-        run_id, node_id, member, address, *_ = msgpack.unpackb(packed)
-        return Instance(int(run_id), int(node_id), str(member), str(address))
+        run_id, node_id, member, address, *more = msgpack.unpackb(packed)
+        return Instance(int(run_id), int(node_id), str(member), str(address), int(more[0]) if more else 0)
     except (ValueError, TypeError, OverflowError):
         return Instance()
 

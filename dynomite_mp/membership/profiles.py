@@ -52,6 +52,8 @@ class Profile(NamedTuple):
     """On the connecting node; see membership.instances."""
     member_address: str = ""
     """Where this node reaches the member that the connecting node claims to be."""
+    member_takeover_ms: int = 0
+    """The latest that this node knows for that member; see node.takeovers."""
 
     def packed(self) -> bytes:
         return bytes(msgpack.packb(self))
@@ -65,13 +67,13 @@ def profile_in(packed: bytes) -> Profile | None:
         served, leaves_others, *later = more[2] if more[2:] else Databases()
         databases = Databases(int(served), bool(leaves_others), any(later[:1]))
         instance, verdict, member_address, *_ = more[3:] or (b"", Verdict.UNKNOWN, "")
-        verdict = Verdict(verdict)
+        verdict, takeover_ms = Verdict(verdict), int(more[6]) if more[6:] else 0
         own = tuple(map(str, placement))[: len(PLACEMENT)]
     except (ValueError, TypeError):
         return None
     found = Profile(str(address), str(place), own, bool(is_sharded), bool(has_keys), str(datastore), bool(has_used))
     found = found._replace(instance=instance, verdict=verdict, member_address=str(member_address))
-    return found._replace(databases=databases) if len(own) == len(PLACEMENT) else None
+    return found._replace(databases=databases, member_takeover_ms=takeover_ms) if len(own) == len(PLACEMENT) else None
 
 
 def is_name(host: str) -> bool:

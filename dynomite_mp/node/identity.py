@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from dynomite_mp import checked_files
+from dynomite_mp.node.takeovers import Takeovers
 
 log = logging.getLogger("dynomite_mp.supervisor")
 
@@ -25,11 +26,6 @@ class Location(NamedTuple):
     port: int = 0
     directory: str = ""
     """The inode and birth time of data_dir, which no copy of the files has."""
-    mount: str = ""
-    """The kernel's boot id and the device of data_dir. A disk image keeps the inodes, but not these."""
-
-    def has_same_files(self, other: "Location") -> bool:
-        return bool(self.mount) and (self.directory, self.mount) == (other.directory, other.mount)
 
     def has_other_address(self, other: "Location") -> bool:
         return bool(self.host and other.host) and (self.host, self.port) != (other.host, other.port)
@@ -117,4 +113,5 @@ def confirm_move(data_dir: Path) -> None:
 def allow_move(data_dir: Path) -> None:
     """Let a stopped node be the member wherever it starts next. Raise OSError."""
     if (last := last_start(data_dir)).boot:
+        Takeovers(data_dir).take_over()
         replace(last.confirmed(), location=NOWHERE).write(data_dir)

@@ -28,7 +28,7 @@ from dynomite_mp.enums import DataStore, ExitCode
 from dynomite_mp.errors import ConfigError, DynomiteError
 from dynomite_mp.ipc.segment import forget
 from dynomite_mp.ipc.slab import Slab, SlabError
-from dynomite_mp.node import identity, users_in_force
+from dynomite_mp.node import identity, takeovers, users_in_force
 from dynomite_mp.node.identity import NodeIdentity
 from dynomite_mp.node.lock import Held, LockedFile
 from dynomite_mp.node.paths import LIBRARIES_FILE, NodePaths, UnusableDirectory, link_directory
@@ -181,7 +181,7 @@ def sweep_slabs() -> None:
 def _heal_files(data_dir: Path) -> None:
     if checked_files.is_of_earlier_release(data_dir / identity.FILE):  # every release writes it at each start
         append_only.forget_ends(managed.directory_of(data_dir))
-    own = [data_dir / name for name in (identity.FILE, MAP_FILE, LIBRARIES_FILE)]
+    own = [data_dir / name for name in (identity.FILE, takeovers.FILE, MAP_FILE, LIBRARIES_FILE)]
     for path in (*own, managed.directory_of(data_dir) / managed.RECORD_FILE):
         checked_files.heal(path, data_dir)
 

@@ -8,10 +8,10 @@ from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.profiles import is_name
 from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.identity import Location, NodeIdentity
-from dynomite_mp.page_cache import BOOT_ID
+from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.gossip.sockets import own_address_towards
-from dynomite_mp.workers.io.log.files import identity_of, mark_as_copies
+from dynomite_mp.workers.io.log.files import identity_of, log_directory, mark_as_copies
 
 log = logging.getLogger("dynomite_mp.supervisor")
 
@@ -19,22 +19,16 @@ log = logging.getLogger("dynomite_mp.supervisor")
 def next_identity(config: Config, data_dir: Path) -> NodeIdentity:
     address = config.advertise or config.dyn_listen
     host = _source_address(config) if is_wildcard(address.host) else address.host
-    location = Location(host, address.port or config.dyn_listen.port, str(identity_of(data_dir)), _mount_of(data_dir))
+    location = Location(host, address.port or config.dyn_listen.port, str(identity_of(data_dir)))
     identity = NodeIdentity.next(data_dir, str(address), location)
     if identity.has_moved:
         mark_as_copies(data_dir)  # a disk image keeps the inodes, and lacks what the original has acknowledged since
         if _is_alone(config, data_dir):
             identity = identity.confirmed()
             identity.write(data_dir)
+    if identity.has_moved or (identity.boot == 1 and not log_directory(data_dir).exists()):
+        Takeovers(data_dir).take_over()
     return identity
-
-
-def _mount_of(data_dir: Path) -> str:
-    try:
-        return f"{BOOT_ID.read_text().strip()}/{data_dir.stat().st_dev}"
-    except OSError as problem:
-        log.info("at a new address, this node will count as a clone: %s", problem)
-        return ""
 
 
 def _is_alone(config: Config, data_dir: Path) -> bool:

@@ -107,8 +107,8 @@ class GossipWorker(Worker):
         identity, former = Identity(context.node_id, context.boot_id, profile, state), start.former
         if not start.has_moved:
             return identity
-        may_be_copy = not former.has_same_files(start.location)
-        unknown_boot = 0 if may_be_copy else replace(context, node_boot=start.former_boot + 1, boot=0).boot_id
+        is_copy = former.directory != start.location.directory
+        unknown_boot = 0 if is_copy else replace(context, node_boot=start.former_boot + 1, boot=0).boot_id
         return replace(identity, new_addresses=start.new_addresses, unknown_boot=unknown_boot)
 
     async def _open(self, state: NodeState) -> None:

@@ -103,6 +103,7 @@ class PeerLink:
         self.is_for_member = True  # not for a node that waits to be added; a plan compares its settings
         self.profile: Profile | None = None  # the last one that the wanted member has told
         self.on_profile: Callable[[], None] = lambda: None
+        self.check_takeover: Callable[[int], None] = lambda _takeover_ms: None  # raises Refusal
         self.instance = Instance()  # that has answered on this connection
         self.verdict: Verdict | None = None  # of that node on this one
         self.duplicates: set[int] = set()  # the run ids of other instances that were running when `instance` answered
@@ -125,8 +126,7 @@ class PeerLink:
         self._refusal: Refusal | None = None
         self._renewal: Renewal | None = None
         self._reviewed = SECURITY.generation  # for which a renewal was last begun
-        self._renew_at_s = 0.0
-        self._hold_s = HOLD_FIRST_S
+        self._renew_at_s, self._hold_s = 0.0, HOLD_FIRST_S
         SECURITY.links.add(self)
 
     def start(self) -> None:
@@ -290,6 +290,7 @@ class PeerLink:
             raise Refusal("gossip has not accepted this node at its new address")
         if why := difference(SECURITY.placement, profile) or database_conflict(SECURITY.databases, profile):
             raise Refusal(why)
+        self.check_takeover(profile.member_takeover_ms)
 
     def _hear_greeting(self, conn: PeerOutConn, reply: bytes) -> bool:
         """Act on the reply to the first PING. Return whether the link is ready. Raise Refusal."""

@@ -21,11 +21,19 @@ from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.gossip import address_changes
 from dynomite_mp.workers.io.log.files import identity_of
 from tests.kit.admin_port import document, get
+from tests.kit.cluster import is_in_sync
 from tests.kit.nodes import PEER_PORT, seed_line, wait_for
 from tests.kit.scenarios import moves
 
 PAIRS = [word for number in range(40) for word in (f"key{number}", number)]
 DUPLICATE = "serves no keys, because another process is the member"
+
+
+def start_all(some):
+    for node in some:
+        node.start(wait=False)
+    for node in some:
+        node.wait_ready(60)
 
 
 def write_at(node):
@@ -43,10 +51,7 @@ def refuses_keys(node):
 def cloned(nodes, racks, *, has_map=False, **conf):
     """Return a stopped member, its running peer, and a stopped clone of the member."""
     member, peer = made = nodes.cluster({"dc1": racks}, **conf)
-    for node in made:
-        node.start(wait=False)
-    for node in made:
-        node.wait_ready(60)
+    start_all(made)
     write_at(member)
     wait_for(lambda: read_stored(member.directory / "data").pinned, 30, "the stored tokens")
     if has_map:
@@ -103,7 +108,7 @@ def test_a_clone_without_peers_serves_only_on_the_operators_word(nodes):
 @pytest.mark.parametrize("is_image", [False, True])
 def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
     member, peer, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
-    if is_image:  # on the same device it keeps the inodes, so only the member's later start tells
+    if is_image:  # it keeps the inodes, so only the member's later start tells
         last = last_start(data := clone.directory / "data")
         replace(last, location=last.location._replace(directory=str(identity_of(data)))).write(data)
         seen = peer.log().count(up := f"{member.host}:{PEER_PORT}: up")
@@ -116,15 +121,29 @@ def test_a_clone_does_not_replace_a_member_that_is_down(nodes, is_image):
     assert refuses_keys(clone)
 
 
-def test_a_recent_image_on_another_machine_replaces_the_member_only_on_the_operators_word(nodes):
-    _, _, clone = cloned(nodes, {"r1": 2}, enable_gossip=True)
-    last = last_start(data := clone.directory / "data")
-    replace(last, location=last.location._replace(directory=str(identity_of(data)), mount="other/1")).write(data)
-    clone.start().logged("has this node's id", 30)
-    assert refuses_keys(clone)
-    clone.stop()
-    assert clone.command("recover", "--moved", "--conf", str(clone.conf_path)).returncode == 0
-    write_at(clone.start())
+@pytest.mark.parametrize("is_image", [True, False], ids=["image", "new disk"])
+def test_a_returning_original_does_not_undo_the_writes_of_its_successor(nodes, is_image):
+    conf = {"enable_gossip": True, "write_consistency": "DC_QUORUM", "read_consistency": "DC_QUORUM"}
+    original, current, stale = made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **conf)
+    start_all(made)
+    write_at(original)
+    original.stop()
+    successor = elsewhere(nodes, original, with_disk=False)
+    if is_image:
+        last = last_start(data := shutil.copytree(original.directory / "data", successor.directory / "data"))
+        replace(last, location=last.location._replace(directory=str(identity_of(data)))).write(data)
+    write_at(successor.start())
+    wait_for(lambda: is_in_sync(successor), 30, "the successor to catch up")
+    stale.logged(f"peer {successor.host}:{PEER_PORT} is connected", 30)
+    stale.stop()
+    wait_for(lambda: successor.call("SET", "later", "kept") == b"OK", 30, "a write at two replicas")
+    successor.stop()
+    current.stop()
+    start_all([stale, original])
+    original.logged("counts in no clean election", 30)
+    current.start()
+    wait_for(lambda: original.call("MGET", "key1", "later") == [b"1", b"kept"], 30, "all writes")
+    assert "has been this member" not in successor.log() + current.log() + stale.log()
 
 
 def elsewhere(nodes, node, *, with_disk):
@@ -272,12 +291,6 @@ def test_the_cleanup_of_old_temporary_files_skips_a_running_node(nodes, tmp_path
 
 
 def test_a_copy_of_the_cluster_with_one_original_seed_changes_no_key(nodes):
-    def start_all(some):
-        for node in some:
-            node.start(wait=False)
-        for node in some:
-            node.wait_ready(60)
-
     conf = {"enable_gossip": True, "write_consistency": "DC_QUORUM", "read_consistency": "DC_QUORUM"}
     members, copies = (nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, **conf) for _ in range(2))
     start_all(members)

@@ -46,7 +46,7 @@ def log_directory(data_dir: Path) -> Path:
 
 
 def mark_as_copies(data_dir: Path) -> int:
-    """Have each replica of a stopped node doubt its files, and return their number. Raise OSError."""
+    """Have each replica doubt its files when it next opens them, and return their number. Raise OSError."""
     shards = [path.parent for path in log_directory(data_dir).glob("*/ballot")]
     for shard in shards:
         ShardFiles(shard).mark_as_copy()

@@ -143,10 +143,11 @@ class LogService(LogHost):
         if not topology.local.generation:
             remember(topology, self._directory)
 
-    def swap(self, topology: Topology, links: Sequence[PeerLink]) -> None:
-        """Takes a new topology into use. The replicas start anew from their files if a shard has changed."""
-        if (shards_of(topology.local_dc), _remote_shards(topology)) != (self.node.shards, self.node.remote):
-            log.info("the racks or tokens have changed; the replicas of this node start anew")
+    def swap(self, topology: Topology, links: Sequence[PeerLink], *, reopens: bool = False) -> None:
+        """Take a topology into use. The replicas start anew from their files if a shard has changed, or `reopens`."""
+        if reopens or (shards_of(topology.local_dc), _remote_shards(topology)) != (self.node.shards, self.node.remote):
+            why = "the files count as copies" if reopens else "the racks or tokens have changed"
+            log.info("%s; the replicas of this node start anew", why)
             self._close()
             self._begin(topology)
             self.set_resting(self._is_resting)

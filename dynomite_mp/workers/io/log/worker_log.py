@@ -19,7 +19,7 @@ from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log import disk_notices
-from dynomite_mp.workers.io.log.files import log_directory
+from dynomite_mp.workers.io.log.files import log_directory, mark_as_copies
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows
@@ -47,6 +47,7 @@ class WorkerLog:
         self._on_start = on_start
         self._directory = log_directory(context.data_dir)
         self._service: LogService | None = None
+        self._swapped: tuple[Topology, Sequence[PeerLink]] | None = None
         self._state = NodeState.NORMAL
         self._timeout_ms = context.config.timeout
         self.is_in_sync = self._is_suspended = False
@@ -87,11 +88,17 @@ class WorkerLog:
             if self._context.config.is_on_disk and (store := self._context.datastore):
                 self._notices = self._spawn(disk_notices.follow(store, self._context.dialect, self._service.note_large))
         if self._service is not None:
-            service = self._service
+            service, self._swapped = self._service, (topology, links)
             service.swap(topology, links)
             service.suspend(self._is_suspended)
             if not self.has_map:
                 self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
+
+    def doubt_files(self) -> None:
+        """Keep the replicas out of clean elections until they have caught up. Raise OSError."""
+        if mark_as_copies(self._context.data_dir) and self._service is not None and self._swapped is not None:
+            self._service.swap(*self._swapped, reopens=True)
+            self._service.suspend(self._is_suspended)
 
     async def forget(self) -> None:
         """The node starts without the log."""
@@ -107,6 +114,7 @@ class WorkerLog:
             await self._service.settle(end_s)
 
     def close(self) -> None:
+        self._swapped = None
         if self._notices is not None:
             self._notices.cancel()
         if self._service is not None:

@@ -15,6 +15,7 @@ from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.node.identity import confirm_move, last_start
+from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
@@ -93,7 +94,10 @@ class WorkerMoves:
         SECURITY.instance = Instance(context.run_id, context.node_id)
         SECURITY.has_moved = last_start(context.data_dir).has_moved
         self._records_move = SECURITY.has_moved and context.index == 0
-        self._placement = PlacementWatch(self._has_keys, self._has_used_datastore, self._follow_placement)
+        self._placement = PlacementWatch(
+            self._has_keys, self._has_used_datastore, self._follow_placement, Takeovers(context.data_dir),
+            None if context.index else logs.doubt_files,
+        )  # fmt: skip
         self._began_s = time.monotonic()
         self._identifying: asyncio.Task[None] | None = None
         self._keeper: MapKeeper | None = None

@@ -16,6 +16,8 @@ from dynomite_mp.membership.profiles import (
     outvoted_on_databases,
 )
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.node.takeovers import OWN, Takeovers
+from dynomite_mp.protocol.dnode.introduction import Refusal
 from dynomite_mp.protocol.dnode.questions import about_state
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.workers.links.peer_gate import PeerGate
@@ -33,11 +35,14 @@ MAY_BE_CLONE = (
 
 class PlacementWatch:
     """`has_keys()` tells whether keys are stored by this node's placement, and `has_used()` whether it has stored any
-    in its datastore. `on_change()` hears a new objection."""
+    in its datastore. `on_change()` hears a new objection. `doubt_files()` makes the replicas doubt their files; it is
+    None in a worker that runs none."""
 
     def __init__(
-        self, has_keys: Callable[[], bool], has_used: Callable[[], bool], on_change: Callable[[], None]
-    ) -> None:
+        self, has_keys: Callable[[], bool], has_used: Callable[[], bool], on_change: Callable[[], None],
+        takeovers: Takeovers, doubt_files: Callable[[], None] | None,
+    ) -> None:  # fmt: skip
+        self._takeovers, self._doubt_files = takeovers, doubt_files
         self.objection = ""
         """Why this node must not serve keys."""
         self.shares_datastore = self.is_duplicate = self.may_be_clone = False
@@ -102,31 +107,65 @@ class PlacementWatch:
         is_sharded = any(len(rack.nodes) > 1 for dc in topology.datacenters for rack in dc.racks)
         told = local.address, place_of(local) if is_member else "", SECURITY.placement, is_sharded
         member = member_of(local) if is_member else ""
-        SECURITY.instance = SECURITY.instance._replace(member=member, address=local.address)
+        SECURITY.instance = self._instance()._replace(member=member, address=local.address)
         SECURITY.profile = lambda caller: Profile(
             *told, self._has_keys(), self._datastore, self._has_used(), SECURITY.databases,
-            SECURITY.instance.packed(), *self._verdict_for(caller),
+            self._instance().packed(), *self._verdict_for(caller),
         ).packed()  # fmt: skip
         for link in self._links:
-            link.on_profile = self._judge
+            link.on_profile, link.check_takeover = self._judge, self._check_takeover
         self._judge()
+
+    def _instance(self) -> Instance:
+        return SECURITY.instance._replace(takeover_ms=self._takeovers.of(OWN))
+
+    def _check_takeover(self, known_ms: int) -> None:
+        """Raise Refusal until the replicas know that they have had a successor, because they would vote as before."""
+        if self._doubt_files is not None and known_ms > SECURITY.instance.takeover_ms:
+            asyncio.get_running_loop().call_soon(self._take_over, known_ms, self._doubt_files)
+            raise Refusal("it has known this member with another disk or address since")
+
+    def _take_over(self, known_ms: int, doubt_files: Callable[[], None]) -> None:
+        if known_ms <= SECURITY.instance.takeover_ms:
+            return
+        log.warning("another node has been this member meanwhile, so this node's files count as older copies")
+        try:
+            doubt_files()
+            self._takeovers.take_over(known_ms)
+        except OSError as problem:
+            log.error("this node cannot rejoin: %s; check the disk of data_dir", problem)
+            return
+        SECURITY.instance = self._instance()
+        for link in self._links:
+            if link.is_up:
+                link.reset()  # only a handshake tells the new timestamp
+
+    def _note_takeover(self, link: PeerLink, reached: Instance) -> None:
+        try:
+            if link.same_dc and _leads_to(link, reached):
+                self._takeovers.note(member_of(link.node), reached.takeover_ms)
+        except OSError as problem:
+            log.error("the takeover by %s cannot be stored: %s; check the disk of data_dir", link.node.address, problem)
 
     def on_link(self, link: PeerLink) -> None:
         """Disconnect other instances of a member that has just been reached. They get a verdict when they reconnect."""
         if link.index == 0 and link.is_up:
             self.note_reached()  # the link is up only if that peer has reached this node, or gives no verdicts
+            self._note_takeover(link, link.instance)
             for gate in [one for one in SECURITY.links if isinstance(one, PeerGate) and one.conn.fd >= 0]:
                 if _leads_to(link, gate.caller) and _verdict(link, gate.caller) is Verdict.PENDING:
                     asyncio.get_running_loop().call_soon(gate.conn.close)
 
-    def _verdict_for(self, caller: Instance) -> tuple[Verdict, str]:
-        """Return the verdict, and the address of the member that the caller claims to be."""
+    def _verdict_for(self, caller: Instance) -> tuple[Verdict, str, int]:
+        """Return the verdict, and the address and last takeover of the member that the caller claims to be."""
         link = next((one for one in self._links if _leads_to(one, caller)), None)
         if link is None:
-            return Verdict.UNKNOWN, ""
+            return Verdict.UNKNOWN, "", self._takeovers.of(caller.member)
         if (verdict := _verdict(link, caller)) is Verdict.PENDING:
             asyncio.get_running_loop().call_soon(_probe, link, caller)
-        return verdict, link.node.address
+        elif verdict is Verdict.MEMBER:
+            self._note_takeover(link, caller)
+        return verdict, link.node.address, self._takeovers.of(member_of(link.node))
 
     def _judge(self) -> None:
         own = SECURITY.placement
