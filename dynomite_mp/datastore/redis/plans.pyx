@@ -168,7 +168,8 @@ cdef int plan_transaction(Plan plan, list words) except -1:
     if how == transactions.UNWATCH:
         plan.commands, plan.protocol = [], 0
         return 0
-    if plan.database and first == 4 and how == transactions.SINGLE:     # a MOVE's or COPY's keys are in two databases
+    if watch == transactions.TWO_DATABASES:
+        plan.watch = b""
         plan.keys = plan.probed = as_strings(words_in(plan.request)[2:first])
     else:
         plan.keys = plan.probed = as_strings(

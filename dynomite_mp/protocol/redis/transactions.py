@@ -34,6 +34,10 @@ EVICTED: Final = b"evicted"  # no requests: the followers delete those of the ke
 ORDERED: Final = b"ordered"
 """In place of the watch of a READ: its reply is stored like a write's, so a failover does not move it behind others."""
 
+TWO_DATABASES: Final = b"two-databases"
+"""In place of the watch of a SINGLE: it is a MOVE or a COPY with DB, and each key names its own database. A leader of
+0.3.0 would log the wrong keys. It takes this for a failed watch, so it executes nothing and replies with a null."""
+
 MOVED_AWAY: Final = request(b"PING", b"dyno:moved-away")
 """Begins the transaction with the UNLINK of a MOVE. That is no overwrite, because it deletes only the copied value."""
 

@@ -118,12 +118,13 @@ class KeyTransfer:
             target.unwatch()
 
     async def _at_leader(self, database: int, target: bytes, command: bytes) -> bytes | None:
-        """Run the command at the leader of both keys. Return None if they may have different leaders."""
+        """Run the command at the leader of both keys. Return None if they may have two leaders, or one of 0.3.0."""
         context, names = self._context, [named(self._session.database, self._key), named(database, target)]
         if not context.command_path.is_logged or (context.remote and context.config.homes):
             return None
-        reply = await context.send_transaction(self._session, names, transactions.SINGLE, [command])
-        return None if reply == error_line("keys_span_nodes") else reply
+        how, watch = transactions.SINGLE, transactions.TWO_DATABASES
+        reply = await context.send_transaction(self._session, names, how, [command], watch)
+        return None if reply in NULLS or reply == error_line("keys_span_nodes") else reply
 
     async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bool:
         if (value := await self._source.read()) is None:
