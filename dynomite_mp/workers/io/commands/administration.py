@@ -102,7 +102,7 @@ class Administration:
         await self._context.until_logged()  # a setting must not apply to the client's earlier writes
         if sets_flags(words):
             return await self._events.set_flags(session, words)
-        reply = await self._context.ask_datastore(session, *words)
+        reply = await self._events.configure(session, words)
         if not is_error(reply):
             await self._context.broadcasts.ask(
                 self._context.whom_to_tell(session), "configure", self._context.broadcasts.place, words
@@ -114,7 +114,7 @@ class Administration:
         if not context.config.admin_commands:
             return
         if context.command_path.is_first_worker and place != context.broadcasts.place:
-            context.send(None, request(*words)).add_done_callback(_note_refusal)
+            context.send(None, request(*self._events.completed(*words))).add_done_callback(_note_refusal)
         self._configured(dict(zip(map(bytes.lower, words[2::2]), words[3::2], strict=True)))
 
     async def _sync(self, session: Session) -> bytes:

@@ -82,7 +82,7 @@ class Dispatcher:
         watches = DirectWatches(context, path, store)
         self._execution = Execution(context, self._channels, watches, store, self._blocked.woken)
         self._events = KeyEvents(context, store)
-        self._evictions = Evictions(context, path.log, store)
+        self._evictions = Evictions(context, path.log, self._events, store)
         self._functions = Functions(context, data_dir)
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
@@ -136,6 +136,7 @@ class Dispatcher:
         service.wanted_keys = self._execution.awaited
         self.context.broadcasts.handlers["copies"] = service.copies
         self._transactions.note_many = service.note_many
+        self._evictions.check()
         self._slow.on_new_datastore()
 
     def attend(self, session: Session, command_id: int, words: list[bytes]) -> Verdict:
@@ -216,6 +217,7 @@ class Dispatcher:
         self._slow.on_slow()
 
     def on_new_datastore(self) -> None:
+        self._evictions.check()
         self._functions.on_new_datastore()
         self._newer.on_new_datastore()
         self._slow.on_new_datastore()

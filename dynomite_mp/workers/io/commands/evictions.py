@@ -22,7 +22,7 @@ from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext
-from dynomite_mp.workers.io.commands.key_events import EVENT, FLAGS
+from dynomite_mp.workers.io.commands.key_events import EVENT, EVICTION_FLAGS, FLAGS, KeyEvents
 from dynomite_mp.workers.io.path.log_path import LogPath
 from dynomite_mp.workers.links.store_stream import replies_to
 
@@ -40,7 +40,7 @@ async def add_flags(store: DatastoreAddress, dialect: Dialect, flags: bytes) -> 
     """
     expected = flags
     while True:
-        setting = request(b"CONFIG", b"SET", FLAGS, flags + b"Ee")
+        setting = request(b"CONFIG", b"SET", FLAGS, flags + EVICTION_FLAGS)
         asked, said = (request(b"MULTI"), GET_FLAGS, setting, GET_FLAGS, request(b"EXEC")), list[Any]()
         async with contextlib.aclosing(replies_to(b"".join(asked), store, dialect)) as replies:
             while len(said) < len(asked):
@@ -56,7 +56,10 @@ async def add_flags(store: DatastoreAddress, dialect: Dialect, flags: bytes) -> 
 class Evictions:
     """Listens while the datastore of a node with the replication log can evict keys."""
 
-    def __init__(self, context: CommandContext, path: LogPath, store: DatastoreAddress | None) -> None:
+    def __init__(
+        self, context: CommandContext, path: LogPath, events: KeyEvents, store: DatastoreAddress | None
+    ) -> None:
+        self._events = events
         self._context = context
         self._path = path
         self._store = store
@@ -64,11 +67,22 @@ class Evictions:
         self._problems: set[str] = set()
 
     def tick(self) -> None:
-        if self._store is None or not self._path.evicts:
+        if self._path.evicts or self._events.needs_evictions:
+            self.check()
+
+    def check(self) -> None:
+        """Also call it when the log or the datastore starts, because a full cache evicts from its first write on."""
+        if self._store is not None and self._context.command_path.is_first_worker:
+            self._context.spawn(self._follow_policy(self._store))
+
+    async def _follow_policy(self, store: DatastoreAddress) -> None:
+        if self._context.command_path.is_logged:
+            self._events.note_eviction_policy(await self._context.send(None, request(b"INFO", b"memory")))
+        if not self._events.needs_evictions:
             return
         if self._listener is None or self._listener.done():
-            self._listener = self._context.spawn(self._listen(self._store))
-        self._context.spawn(self._enable_events(self._store))
+            self._listener = self._context.spawn(self._listen(store))
+        await self._enable_events(store)
 
     async def _enable_events(self, store: DatastoreAddress) -> None:
         """A client or a restart can change the flags at any time."""

@@ -4,11 +4,14 @@
 
 A subscriber in the same datacenter therefore gets each event once, except during a change of leader. No node listens
 until its `datastore_config` has the flags, or a client has set them through a node.
+
+Invariant: a node never takes the flags for evictions from a datastore that evicts; see evictions.py.
 """
 
 import asyncio
 import logging
 import re
+from itertools import pairwise
 from typing import Final
 
 from dynomite_mp.config.datastore_lines import value_of
@@ -29,6 +32,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 FLAGS: Final = b"notify-keyspace-events"
 EVENT: Final = re.compile(rb"__key(space|event)@(\d|1[0-5])__:(.*)", re.DOTALL)
+EVICTION_FLAGS: Final = b"Ee"
+EVICTS: Final = re.compile(rb"\nmaxmemory:[1-9].*\nmaxmemory_policy:(?!noeviction)", re.DOTALL)
 AGAIN_S: Final = 1.0
 
 
@@ -44,14 +49,31 @@ class KeyEvents:
         self._listener: asyncio.Task[None] | None = None
         self._has_begun = asyncio.Event()
         self._is_configured = bool(value_of(context.config.datastore_config, FLAGS.decode()))
+        self.needs_evictions = False
 
     def tick(self) -> None:
         self._flags.tick()
         if self._is_configured and self._context.command_path.is_first_worker:
             self._start_listening()
 
+    def note_eviction_policy(self, reply: bytes) -> None:
+        """Take the datastore's reply to INFO memory."""
+        if not is_error(reply):
+            self.needs_evictions = EVICTS.search(reply) is not None
+
+    def completed(self, *words: bytes) -> list[bytes]:
+        """Return a CONFIG SET that keeps the flags for evictions."""
+        needed = EVICTION_FLAGS if self.needs_evictions else b""
+        return [words[0], *(word + needed if name.lower() == FLAGS else word for name, word in pairwise(words))]
+
+    async def configure(self, session: Session, words: list[bytes]) -> bytes:
+        """Run a client's CONFIG SET on the local datastore."""
+        if self._context.command_path.is_logged and FLAGS in map(bytes.lower, words):
+            self.note_eviction_policy(await self._context.ask_datastore(session, b"INFO", b"memory"))
+        return await self._context.ask_datastore(session, *self.completed(*words))
+
     async def set_flags(self, session: Session, words: list[bytes]) -> bytes:
-        reply = await self._flags.refusal(session) or await self._context.ask_datastore(session, *words)
+        reply = await self._flags.refusal(session) or await self.configure(session, words)
         if not is_error(reply):
             reply = await self._flags.change({FLAGS: words[3]}, session) or reply
             if self._listener is not None:
@@ -59,7 +81,7 @@ class KeyEvents:
         return reply
 
     def _apply(self, _name: bytes, flags: bytes) -> None:
-        self._context.send(None, request(b"CONFIG", b"SET", FLAGS, flags))
+        self._context.send(None, request(*self.completed(b"CONFIG", b"SET", FLAGS, flags)))
         self._start_listening()
 
     def _start_listening(self) -> None:
@@ -80,7 +102,7 @@ class KeyEvents:
 
     async def _listen(self, store: DatastoreAddress) -> None:
         flags, ask = self._flags.values.get(FLAGS, b""), self._context.broadcasts.ask
-        asked = request(b"CONFIG", b"SET", FLAGS, flags) if FLAGS in self._flags.names else b""
+        asked = request(*self.completed(b"CONFIG", b"SET", FLAGS, flags)) if FLAGS in self._flags.names else b""
         asked += request(b"PSUBSCRIBE", b"__key*@*__:*")
         async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
             self._has_begun.set()
