@@ -21,7 +21,7 @@ from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Interrup
 from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.datastore.memcached.keyspace import KeyPage
 from dynomite_mp.enums import DataStore
-from dynomite_mp.protocol.log.entries import CANCELLED, EXPECTED, WRITES, Entry, Write, is_kept
+from dynomite_mp.protocol.log.entries import CANCELLED, KIND, WRITES, Entry, Write, is_kept, kept_in
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.client_text import requests_in
 from dynomite_mp.protocol.redis.framer import ReplyFramer
@@ -294,7 +294,11 @@ def a_write_that_is_kept_for_a_hand_over_is_logged_and_not_executed(
     executor = leader.store.executor()
     work = executor.prepare_writes([(CANCELLED, 0, (), b"", kept, 0)])
     leader.run(executor.run([work], b"record", now_ms))
-    assert [write[EXPECTED] for write in work.writes if is_kept(write)] == [kept]
+    assert [kept_in(write) for write in work.writes if is_kept(write)] == [kept]
+    rules = leader.store.conflicts()
+    for write in work.writes:
+        if write[KIND] != CANCELLED:  # a leader of release 0.3.0 sends it to the other datacenters
+            assert (rules.label(write), rules.merge(1, write, 0, now_ms())) == ("", [])
     follower.follow(Entry(1, 1, 0, [(0, 0, 0, b"", work.writes, 0)]), leader)
     assert leader.direct.read([b"k"]) == follower.direct.read([b"k"]) == [b"2"]
 

@@ -16,7 +16,10 @@ Replicas evict separately, so a write that fails is logged too:
 - If memcached refuses it, only the loss of the item is logged. A merge would take a whole item for a newer value.
 - If memcached refuses a write that was acknowledged elsewhere, the leader deletes the outdated item, like a follower.
 
-Invariant: an entry's size is bounded, although a request of a few bytes may put a whole item into it.
+Invariants:
+- An entry's size is bounded, although a request of a few bytes may put a whole item into it.
+- A merged change that finds no item is logged, or its sender is asked for the whole item. The item may have expired
+  here, or may still be on its way from a third datacenter. So the log needs no CANCELLED write for an early entry.
 """
 
 from collections.abc import Callable, Sequence
@@ -45,14 +48,17 @@ from dynomite_mp.protocol.log.entries import (
     CREATE,
     EXPECT,
     EXPECTED,
+    KEPT,
     KEYS,
     KIND,
     MODIFY,
     OVERWRITE,
+    REPLAY,
     RESERVED,
     Write,
     is_kept,
-    kept_with_key,
+    kept_in,
+    unpack,
 )
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
@@ -67,7 +73,6 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 WRITES: Final = frozenset(row.name.encode() for row in COMMANDS if row.access == "write") - {b"mc:gets"}
 PROBED: Final = frozenset(row.name.encode() for row in COMMANDS if row.replicate == "effect:keys")
 INCREMENTS: Final = frozenset({b"mc:incr", b"mc:decr", b"mc:ma"})
-NEED_ITEM: Final = INCREMENTS | {b"mc:touch"}
 LOG_ITEM: Final = (PROBED - INCREMENTS) | {b"mc:gat", b"mc:gats", b"mc:mg.led"}
 """The entry of such a write has an item of unknown size, as its result or in its reply."""
 HAVE_IDS: Final = frozenset(name.encode() for name in WITH_IDS)
@@ -135,9 +140,9 @@ class MemcacheExecutor:
         return True
 
     def prepare_writes(self, writes: Sequence[Write]) -> Work:
-        if len(writes) == 1 and not writes[0][COMMAND] and is_kept(writes[0]):
+        if len(writes) == 1 and writes[0][KIND] != OVERWRITE and is_kept(writes[0]):
             work = Work(True, (), [], len(writes[0][EXPECTED]))
-            work.writes = [write for write in map(kept_with_key, writes) if write[KEYS]]
+            work.writes = _kept_with_key(writes[0])
             return work
         writes = [write for write in writes if write[COMMAND]]
         steps = [Step(write[COMMAND], words_in(write[COMMAND]), write[KIND]) for write in writes]
@@ -190,7 +195,9 @@ class MemcacheExecutor:
                     if outdated:
                         _update_outdated(outdated, work, made)
                 if missing:
-                    _note_missing(work, step, missing, executed)
+                    _note_missing(missing, executed)
+                    if step.kind == MODIFY and not made:
+                        work.failed = [*work.failed, *missing]
                     made = [*map(miss, missing), *made] if step.kind is None else made
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
                     refused.append((work, step.words[1]))
@@ -283,13 +290,24 @@ def _update_outdated(outdated: dict[bytes, Work], work: Work, writes: Sequence[W
             outdated[key] = work
 
 
-def _note_missing(work: Work, step: Step, missing: Sequence[bytes], executed: Executed) -> None:
+def _note_missing(missing: Sequence[bytes], executed: Executed) -> None:
     for key in missing:
         if key not in executed.keys:  # followers delete absent keys before all writes of the entry
             executed.keys.add(key)
             executed.absent.append(key)
-    if step.kind == MODIFY and step.words[0] in NEED_ITEM:  # the other side is asked for its whole item
-        work.failed = [*work.failed, *missing]
+
+
+def _kept_with_key(write: Write) -> list[Write]:
+    """Return memcached's form of a kept write. It has a key, because followers take a write without one for a flush.
+
+    A leader of release 0.3.0 may merge it, or send it to other datacenters. Its merge rules skip a REPLAY, but fail on
+    a write without a command. So the write has a command that changes nothing.
+    """
+    packed = kept_in(write)
+    return [
+        (REPLAY, 0, (key,), request(b"mc:md.led", key, line_of(b"md", key, NO_SUCH_ID)), KEPT + packed, 0)
+        for key in unpack(packed)[0][KEYS]
+    ]
 
 
 def _is_add(words: Words) -> bool:

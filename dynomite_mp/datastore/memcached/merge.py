@@ -6,6 +6,7 @@
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
     miss                   deletes the item, unless the leader's side has written it too
 
+An add of the leader's side also wins over an earlier deletion, expiry or stale mark.
 Once a merged write has replaced the item, the writes that it has replaced conflict with no later one.
 
 docs/memcached.md states the rules for users.
@@ -25,7 +26,7 @@ class ItemConflicts:
     """See datastore.interface.Conflicts. The fields describe the writes of the leader's side."""
 
     def __init__(self) -> None:
-        self._last = self._replaced = self._expiry_set = NEVER
+        self._last = self._replaced = self._expiry_set = self._stored = NEVER
         self._is_written = self._is_added = self._is_deleted = False
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
 
@@ -46,12 +47,18 @@ class ItemConflicts:
         else:
             self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
             self._replaced = self._replaced if self._is_added else max(self._replaced, timestamp)
+            self._stored = timestamp
+
+    def _loses_to_add(self, timestamp: int, name: bytes) -> bool:
+        """An earlier whole item does not lose, because it would have made the add fail."""
+        return self._is_added and timestamp < self._stored and (name == b"mc:delete" or name in MARKS)
 
     def outdate(self, timestamp: int, write: Write) -> None:
         _, _, _, command, increment, _ = write
         if not self._is_written or timestamp < self._replaced or increment or is_miss(write):
             return
-        if words_in(command)[0] not in MARKS:
+        name = words_in(command)[0]
+        if name not in MARKS and not self._loses_to_add(timestamp, name):
             self._is_added = self._is_deleted = False
             self._is_written = bool(self._changes) and self._last > timestamp  # those are replayed
 
@@ -83,6 +90,8 @@ class ItemConflicts:
         if kind in (REPLAY, RESTATE) or self._replaced > timestamp or (kind == CREATE and self._is_added):
             return []
         name = words_in(command)[0]
+        if self._loses_to_add(timestamp, name):
+            return []
         if name in MARKS:
             is_outdated = self._expiry_set > timestamp and name != b"mc:md.led"
             return [] if is_outdated or self._is_deleted else [write]

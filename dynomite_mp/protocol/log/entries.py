@@ -35,6 +35,8 @@ PUBLISHED: Final = 8  # no command: a key's whole value, for the other datacente
 WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
 REMINDER: Final = RESERVED + b"reminder:"
 """Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
+KEPT: Final = RESERVED + b"kept:"
+"""Begins the reply of a REPLAY with which memcached keeps writes for a hand-over. See `is_kept`."""
 
 Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
 """Writes and operations are plain tuples, because msgpack decodes those in C. Constants name their fields."""
@@ -109,17 +111,14 @@ def entry_of(packed: bytes) -> Entry:
 
 def is_kept(write: Write) -> bool:
     """Whether it only keeps writes for a hand-over, packed in place of its reply. Restated values have their effect."""
-    if write[KIND] == REPLAY:  # see kept_with_key
-        return not write[COMMAND] and bool(write[EXPECTED])
+    if write[KIND] == REPLAY:
+        return write[EXPECTED].startswith(KEPT)
     return write[KIND] == CANCELLED and not write[KEYS]
 
 
-def kept_with_key(write: Write) -> Write:
-    """Return the form of a kept write for memcached, whose followers take any write without a key for a flush.
-
-    It is a REPLAY, because the merge rules of release 0.3.0 skip that kind, and fail on a CANCELLED write.
-    """
-    return REPLAY, 0, unpack(write[EXPECTED])[0][KEYS], b"", write[EXPECTED], 0
+def kept_in(write: Write) -> bytes:
+    """Return the packed writes of a write for which `is_kept` holds."""
+    return write[EXPECTED].removeprefix(KEPT)
 
 
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:

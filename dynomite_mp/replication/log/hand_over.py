@@ -24,7 +24,6 @@ from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     COMMAND,
-    EXPECTED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -35,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     Write,
     is_kept,
+    kept_in,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
@@ -283,4 +283,4 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
 def _whole(operation: Operation) -> Operation:
     """With its writes, if a merge has put them aside because restated values had their effect."""
     first = operation[WRITES][0]
-    return (*operation[:4], unpack(first[EXPECTED]), operation[SOURCE]) if is_kept(first) else operation
+    return (*operation[:4], unpack(kept_in(first)), operation[SOURCE]) if is_kept(first) else operation

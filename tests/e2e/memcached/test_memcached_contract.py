@@ -141,6 +141,16 @@ def test_a_write_that_finds_no_item_deletes_it_in_the_other_datacenter(cluster, 
         wait_everywhere(cluster, b"mg k v", b"EN\r\n".__eq__)
 
 
+@pytest.mark.parametrize("text", [b"touch K 900", b"gat 900 K", b"mg K T900"])
+def test_a_datacenter_that_lacks_an_item_gets_it_with_its_new_deadline(cluster, text):
+    key = b"extended_by_" + text.split()[0]
+    with Text(cluster.nodes[0].host) as client:
+        store_everywhere(cluster, client, key)
+        assert at_store(cluster.nodes[2], b"delete " + key) == b"DELETED\r\n"
+        client.call(text.replace(b"K", key))
+        wait_everywhere(cluster, b"mg %b t" % key, lambda reply: reply.startswith((b"HD t8", b"HD t90")))
+
+
 def test_a_write_that_finds_no_item_deletes_it_in_the_datacenter_that_has_just_stored_it():
     """A third datacenter is down, so the sets stay in the window of recent writes."""
     layout = {name: {"r1": "o"} for name in ("dc1", "dc2", "dc3")}
@@ -170,6 +180,10 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
     cases = {  # the side and the command of each step, and the value after the merge
         b"again": ([(0, delete), (0, store(b"add", 2)), (1, delete), (1, store(b"add", 3))], (b"3",)),
         b"both": ([(1, delete), (1, store(b"add", 2)), (0, evict), (0, store(b"add", 3))], (b"2", b"3")),
+        b"added": ([(0, delete), (1, evict), (1, store(b"add", 2))], (b"2",)),
+        b"added_at_leader": ([(1, delete), (0, evict), (0, store(b"add", 2))], (b"2",)),
+        b"expired": ([(1, b"touch K -1"), (0, evict), (0, store(b"add", 2))], (b"2",)),
+        b"deleted": ([(0, evict), (0, store(b"add", 2)), (1, delete)], (None,)),
         b"counted": ([(0, delete), (1, store(b"replace", 2)), (1, incr)], (b"3",)),
         b"missed": ([(0, incr), (1, store(b"replace", 5)), (1, evict), (1, incr)], (None,)),
         b"replaced": ([(1, evict), (1, store(b"add", 2)), (0, store(b"replace", 3))], (b"3",)),
