@@ -48,6 +48,12 @@ def _end_of(replicas: list[Replica]) -> list[int] | None:
     return list(max(one["last"] for one in replicas if one["log_id"] == leader["log_id"]))
 
 
+def leaderless_datacenters(answers: Answers) -> set[str]:
+    """Return the datacenters in which a shard has no leader with a quorum."""
+    shards = _shards(answers).items()
+    return {name for (name, _), rows in shards if _has_positions(answers, rows[0]) and _end_of(rows) is None}
+
+
 class Barrier:
     """For the replicas of one datacenter. `wait` is None once `lack_of` can judge them."""
 

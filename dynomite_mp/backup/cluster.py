@@ -8,6 +8,7 @@ Invariant: the clock of the command's machine never decides what has expired. `C
 import base64
 import json
 import logging
+import re
 import ssl
 import statistics
 import time
@@ -336,8 +337,13 @@ def _monotonic_ms() -> int:
 
 def login_headers(access: Access) -> dict[str, str]:
     if access.token:
+        if not re.fullmatch(r"[\t -\xff]+", access.token):
+            raise BackupError(
+                "the admin token has several lines, or a character that an HTTP header cannot hold",
+                "check --token-file or admin_token, also for a byte order mark",
+            )
         return {"Authorization": f"Bearer {access.token}"}
-    login = base64.b64encode(f"{access.user or ''}:{access.password}".encode()).decode()
+    login = base64.b64encode(f"{access.user or ''}:{access.password}".encode(errors="surrogateescape")).decode()
     return {"Authorization": f"Basic {login}"} if access.password else {}
 
 

@@ -64,7 +64,8 @@ class Connection:
         connection = cls(name, open_socket(name, destination))
         if password:
             with connection.closed_on_error():
-                (reply,) = connection.pipeline([("AUTH", *filter(None, [user]), password)])
+                login = [one.encode(errors="surrogateescape") for one in (user, password) if one]
+                (reply,) = connection.pipeline([("AUTH", *login)])
                 if is_error(reply):
                     raise BackupError(f"{name} refuses the login: {reply}", "check the user and the password")
         return connection

@@ -139,9 +139,9 @@ class Creation:
             known = ", ".join(sorted({f"{member.datacenter}/{member.rack}" for member in cluster.members}))
             raise BackupError(f"there is no rack {datacenter}/{options.rack or '*'}", f"the cluster has {known}")
         self._failed: dict[Member, str] = {}
-        self._proof = Proof(cluster, datacenter, progress)
+        self._proof = Proof(cluster, datacenter, progress, skips_leaderless=True)
         self._numbers = itertools.count()
-        self._earlier_notes = len(progress.notes)
+        progress.backup_notes.clear()
         settings = cluster.settings
         self._manifest = Manifest(
             FORMAT, self._name(), settings["cluster_name"], cluster.now_ms(), 0, settings["data_store"],
@@ -168,7 +168,7 @@ class Creation:
             while missing:
                 missing = self._round(missing)
             self._check_topology()
-            notes = self._progress.notes[self._earlier_notes :]
+            notes = list(self._progress.backup_notes)
             manifest = replace(self._manifest, ended_ms=self._cluster.now_ms(), notes=notes)
             write_manifest(self._location, manifest)
         except BaseException:

@@ -4,7 +4,7 @@ The roles and lags in that answer are up to a second old. So they can rule a nod
 that a node is current.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 SERVING: Final = "serving"  # the role of a working replica in a cluster without the log
@@ -43,17 +43,24 @@ def doubt_in(health: Mapping[str, Any]) -> str:
         remote = [row for row in nodes.values() if row["datacenter"] == name]
         if all(row["health"] == "unreachable" for row in remote):
             return f"it reaches no node of the datacenter {name}"
-    return remote_doubt_in(health)
+    return remote_doubt_in(health, _without_quorum(health))
+
+
+def _without_quorum(health: Mapping[str, Any]) -> set[str]:
+    """Return the datacenters in which a leader has no majority, as after `recover --lost`. backup.proof judges them."""
+    shards = ((dc["name"], shard) for dc in health["datacenters"] for shard in dc["shards"])
+    roles = ((name, [row["role"] for row in shard["replicas"]]) for name, shard in shards)
+    return {name for name, own in roles if "leader" in own and 2 * own.count("unreachable") >= len(own)}
 
 
 def _own_datacenter(health: Mapping[str, Any]) -> str:
     return next(str(row["datacenter"]) for row in health["nodes"] if row["address"] == health["asked"])
 
 
-def _largest_lag(health: Mapping[str, Any]) -> tuple[int, str]:
+def _largest_lag(health: Mapping[str, Any], may_lag: Collection[str] = ()) -> tuple[int, str]:
     """Return the age in ms of the oldest write that is queued for the asked node's datacenter, and its origin."""
     own = _own_datacenter(health)
-    remote = (row for row in health["nodes"] if row["report"] and row["datacenter"] != own)
+    remote = (row for row in health["nodes"] if row["report"] and row["datacenter"] not in (own, *may_lag))
     lags = ((lag, row["datacenter"]) for row in remote for lag in row["report"]["lags"])
     return max(((lag["oldest_ms"], sender) for lag, sender in lags if lag["name"] == own), default=(0, ""))
 
@@ -64,9 +71,9 @@ def awaited_datacenter(health: Mapping[str, Any], age_ms: float) -> str:
     return sender if lag_ms > age_ms and not remote_doubt_in(health) else ""
 
 
-def remote_doubt_in(health: Mapping[str, Any]) -> str:
+def remote_doubt_in(health: Mapping[str, Any], may_lag: Collection[str] = ()) -> str:
     """Return why another datacenter may hold writes that it cannot send, or "". A stopped node may hold some too."""
-    own, (lag_ms, sender) = _own_datacenter(health), _largest_lag(health)
+    own, (lag_ms, sender) = _own_datacenter(health), _largest_lag(health, may_lag)
     if lag_ms > REMOTE_LAG_MS:
         return f"its datacenter is more than {REMOTE_LAG_MS // 1000} s behind {sender}"
     for dc in (dc for dc in health["datacenters"] if dc["name"] != own):

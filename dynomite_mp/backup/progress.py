@@ -26,6 +26,8 @@ class Progress:
         self.batch_keys = min(BATCH_KEYS, max(rate // 10, 1)) if rate else BATCH_KEYS
         self.details: dict[str, float] = {}
         self.notes: list[str] = []
+        self.backup_notes: dict[str, None] = {}
+        """The notes since the current backup began. `notes` does not repeat those of an earlier backup."""
         self._cancelled = threading.Event()
         self._rate = rate
         self._on_note = on_note
@@ -69,6 +71,7 @@ class Progress:
 
     def note(self, text: str) -> None:
         """Tell the user something that is not an error."""
+        self.backup_notes[text] = None
         if text not in self.notes[-NAMED_KEYS:]:
             self.notes.append(text)
             self._on_note(text)

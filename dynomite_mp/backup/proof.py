@@ -4,7 +4,7 @@ import time
 from collections.abc import Collection
 from typing import Final
 
-from dynomite_mp.backup.barrier import Answers, Barrier
+from dynomite_mp.backup.barrier import Answers, Barrier, leaderless_datacenters
 from dynomite_mp.backup.cluster import Cluster, Member
 from dynomite_mp.backup.progress import Progress
 
@@ -15,10 +15,15 @@ POLL_S: Final = 0.1
 
 
 class Proof:
-    """Covers the writes that were acknowledged before its first use."""
+    """Covers the writes that were acknowledged before its first use.
 
-    def __init__(self, cluster: Cluster, datacenter: str, progress: Progress) -> None:
+    With `skips_leaderless`, it leaves out another datacenter that elects no leader in time, and says so in a note.
+    """
+
+    def __init__(self, cluster: Cluster, datacenter: str, progress: Progress, *, skips_leaderless: bool) -> None:
         self._cluster, self._progress = cluster, progress
+        self._datacenter, self._skips_leaderless = datacenter, skips_leaderless
+        self._skipped: set[str] = set()
         self._barrier = Barrier(datacenter)
         self._members = cluster.members
         self._begun_s = 0.0
@@ -30,16 +35,24 @@ class Proof:
             if silent := ", ".join(one.address for one in self._members if one.id not in answers):
                 self._progress.note(f"no answer from {silent}: writes at DC_ONE that no other node has are not covered")
             self._members = [one for one in self._members if one.id in answers]
-        return answers
+        return {node: one for node, one in answers.items() if one.get("datacenter") not in self._skipped}
+
+    def _restart_without(self, datacenters: set[str]) -> None:
+        for name in sorted(datacenters):
+            self._progress.note(f"the datacenter {name} has no leader with a quorum: its last writes may be missing")
+        self._skipped |= datacenters
+        self._barrier, self._begun_s = Barrier(self._datacenter), time.monotonic()
 
     def obstacle(self, *, reads_by_quorum: bool = False) -> str:
         """Return why the whole datacenter may be missing writes, or ""."""
-        barrier = self._barrier
-        while barrier.wait is not None and not (reads_by_quorum and barrier.is_delivered):
-            barrier.advance(self._ask())
+        while (barrier := self._barrier).wait is not None and not (reads_by_quorum and barrier.is_delivered):
+            barrier.advance(answers := self._ask())
             if (wait := barrier.wait) is not None and wait.reason:
                 if time.monotonic() > self._begun_s + (REMOTE_S if wait.is_remote else LOCAL_S):
-                    return wait.reason
+                    leaderless = leaderless_datacenters(answers) - {self._datacenter}
+                    if not (self._skips_leaderless and leaderless):
+                        return wait.reason
+                    self._restart_without(leaderless)
                 self._progress.wait(POLL_S)
         return ""
 

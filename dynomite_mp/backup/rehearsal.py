@@ -59,7 +59,7 @@ def _await_datacenters(target: Target, progress: Progress) -> None:
 
 def _stale_listing(target: Target, progress: Progress) -> str:
     cluster = target.cluster
-    proof = Proof(cluster, cluster.contact.datacenter, progress)
+    proof = Proof(cluster, cluster.contact.datacenter, progress, skips_leaderless=False)
     if target.consistency != "DC_ONE" and not cluster.is_memcached:
         return proof.obstacle(reads_by_quorum=True)
     if isinstance(target, MemcachedTarget):

@@ -37,6 +37,9 @@ class Backup:
         catalog.check_files(self.location, self.manifest, progress)
         if any(file.is_stale for file in self.manifest.files):
             progress.note("this backup was taken with --allow-stale, and may be missing writes")
+        for text in self.manifest.notes:
+            if text not in progress.notes:  # an export of the running cluster has just shown it
+                progress.note(f"when the backup was taken: {text}")
         if self.at_ms is None:
             yield [self._stored(file) for file in self.manifest.files]
             return

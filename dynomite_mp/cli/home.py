@@ -40,12 +40,12 @@ def list_homes(as_json: bool, **options: Any) -> None:
 @yes_option
 def move(rule: str, datacenter: str, force: bool, wait_s: float, yes: bool, **options: Any) -> None:
     """Make DATACENTER the home of RULE, such as "database 1" or "streams"."""
-    contact = contact_of(options)
+    name = cluster_name(contact := contact_of(options))
     rules = [one["rule"] for one in request(contact, "GET", "/homes")["homes"]]
     if rule not in rules:
         fail(f"{rule!r} is no rule of `homes`; choose from: {', '.join(rules)}", ExitCode.FAILURE)
     if force:
-        step = f"make {datacenter} the home of {rule} in {cluster_name(contact)}, without the old home's last writes"
+        step = f"make {datacenter} the home of {rule} in {name}, without the old home's last writes"
         confirm(step, is_agreed=yes)
     number, end_s, order_s = rules.index(rule), time.monotonic() + wait_s, 0.0
     while request(contact, "GET", "/homes")["homes"][number]["datacenter"] != datacenter:

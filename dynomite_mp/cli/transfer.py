@@ -85,7 +85,13 @@ def load_options(options: Options) -> LoadOptions:
 
 @contextlib.contextmanager
 def loader_of(options: Options, run: Run) -> Iterator[Loader]:
-    with contextlib.closing(open_target(Cluster(access_of(options)), options["consistency"], run.progress)) as target:
+    cluster = Cluster(access_of(options))
+    if cluster.settings.get("is_outside") and len(cluster.members) == 1:
+        raise BackupError(
+            f"{cluster.contact.address} is no member of its cluster, or serves no keys",
+            "name another node with --node or --conf, or see `dynomite-mp status` at that one",
+        )
+    with contextlib.closing(open_target(cluster, options["consistency"], run.progress)) as target:
         yield Loader(target, load_options(options), run.progress, run.confirm)
 
 
@@ -190,7 +196,7 @@ def export_command(arguments: tuple[str, ...], **options: Any) -> None:
     Redis from 7.0 on and Valkey load the file. If FILE ends in .gz, it is compressed.
     """
     *origin, file = arguments
-    if len(origin) > 2 or (options["at"] and not origin):
+    if len(origin) > 2 or (options["at"] is not None and not origin):
         raise click.UsageError("give FILE for the running cluster, or LOCATION [NAME] FILE for a backup and for --at")
     with Run(options) as run, contextlib.ExitStack() as stack:
         path = local_path(file)

@@ -63,6 +63,7 @@ class Answer:
 
 
 OK: Final = Answer.text(OK_BODY)
+NO_MEMBER: Final = Answer.text("this node is no member of its cluster, or serves no keys; ask another node\n", 409)
 
 
 class CommandRefused(Exception):
@@ -250,6 +251,11 @@ class RestService:
         row = self._repair()
         return Answer.json(asdict(row) if row is not None else {})
 
+    def _is_outside(self) -> bool:
+        """Return whether this node knows no member, as before it is added and after its removal."""
+        is_alone = all(node.is_local for node in self._source.view.topology.nodes())
+        return is_alone and bool(self._source.figures().total("outside_cluster"))
+
     def _repair(self) -> RepairRow | None:
         return next(iter(self._source.figures().cluster.repairs), None)
 
@@ -260,6 +266,8 @@ class RestService:
             return Answer.text("a comparison is told to 'start' or 'stop'\n", 400)
         if verb == "stop":
             return await self._set("repair", "stop")
+        if self._is_outside():
+            return NO_MEMBER
         row = self._repair()
         if row is not None and row.state == "running":
             return Answer.text("a comparison is under way; see /repair\n", 409)
@@ -302,7 +310,8 @@ class RestService:
 
     async def recovery(self, words: Words) -> Answer:
         assert self._watch is not None
-        return Answer.json(recovery_document(await self._watch.survey.get(), await self._topology_status()))
+        document = recovery_document(await self._watch.survey.get(), await self._topology_status())
+        return NO_MEMBER if self._is_outside() and not any(document.values()) else Answer.json(document)
 
     async def _topology_status(self) -> dict[str, Any]:
         """Empty if this node takes no part in topology changes, or if its io worker does not answer."""

@@ -2,6 +2,8 @@
 
 import pytest
 
+from dynomite_mp.backup.currency import doubt_in, remote_doubt_in
+from tests.kit.admin_port import document, get
 from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import at, fails, succeeds, tool
@@ -55,3 +57,26 @@ def test_the_writes_of_another_datacenter_count(tmp_path):
         assert succeeds("backup", "create", tmp_path, "--allow-stale", *at(behind))["is_stale"]
         rest(ahead, "/peer/up/all")
         assert backed_up(tmp_path, *at(behind))["keys"] == 1
+
+
+def test_another_datacenter_without_a_quorum_is_named_and_prevents_no_backup(tmp_path, monkeypatch):
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o", "r2": "o"}}, peer_silence_ms=5000) as cluster:
+        cluster.wait_leading()
+        healthy, survivor, dead = cluster.nodes
+        assert healthy.call("INCR", "key") == 1
+        dead.kill()
+        wait_for(lambda: survivor.call("SET", "remote", 1) == b"OK", 30, "a write at DC_ONE")
+        result, note = backed_up(tmp_path, *at(healthy)), "the datacenter dc2 has no leader"
+        assert result["keys"] == 1 and not result["is_stale"] and note in str(result["notes"])
+        assert note in str(succeeds("export", tmp_path, tmp_path / "all.rdb")["notes"])
+        assert "--replace would leave" in fails("restore", tmp_path, "--replace", *at(healthy))
+        assert "--allow-stale" in fails("backup", "create", tmp_path, *at(survivor))
+
+        def lagging_health():
+            survivor.call("INCR", "counter")
+            health = document(healthy, "/health/cluster")
+            return "behind dc2" in remote_doubt_in(health) and not doubt_in(health)
+
+        monkeypatch.setattr("dynomite_mp.backup.currency.REMOTE_LAG_MS", 0)
+        wait_for(lambda: get(survivor, f"/recover/lost/{dead.host}")[0] == 200, 30, "the decision")
+        wait_for(lagging_health, 30, "a lag that rules out no source")

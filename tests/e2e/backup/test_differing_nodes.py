@@ -5,6 +5,12 @@ import os
 import shutil
 import signal
 
+from dynomite_mp.backup.cluster import Access, Cluster
+from dynomite_mp.backup.create import CreateOptions, Creation
+from dynomite_mp.backup.location import Directory
+from dynomite_mp.backup.progress import Progress
+from dynomite_mp.cli.console import load
+from dynomite_mp.node.connections import admin_port
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
 from tests.kit.cluster import contents, is_normal, running_cluster
@@ -81,6 +87,9 @@ def test_a_backup_names_the_databases_that_it_leaves_out(tmp_path):
         with node.store() as store:
             kit.run(store, [("SELECT", 3), ("SET", "key", 3)])
         assert "in database 3 are not" in str(succeeds("backup", "create", tmp_path, *at(node))["notes"])
+        seen, progress = Cluster(Access([admin_port(load(str(node.conf_path)))])), Progress()
+        for _ in range(2):  # as with --follow
+            assert "in database 3" in str(Creation(seen, Directory(tmp_path), CreateOptions(), progress).run().notes)
 
 
 def test_a_datacenter_that_is_down_may_hold_writes(tmp_path):
