@@ -14,6 +14,8 @@ from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Strings, Writes
 
 T = TypeVar("T")
+Attempts = Sequence[tuple[int, bytes]]
+"""A request's changes of a deadline that left no write, in order. Each has the number of writes before it."""
 FUNCTIONS: Final = RESERVED + b"functions"
 """Stands for the function libraries, among dirty keys and in the writes that copy them."""
 MANY_COMMANDS: Final = 16_384
@@ -86,8 +88,8 @@ class Executor(Protocol):
     """Runs requests for one leader. What it remembers, such as watched keys, ends with that leader's term."""
 
     @property
-    def unlogged_calls(self) -> Mapping[bytes, Sequence[bytes]]:
-        """For each script or transaction of the last `run`: its changes of a deadline that left no write."""
+    def attempts(self) -> Mapping[int, Attempts]:
+        """Those of the last `run`, by the index of their work."""
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work: ...
 

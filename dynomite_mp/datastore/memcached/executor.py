@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.delayed_flush import with_deadline
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
@@ -111,7 +111,7 @@ class MemcacheExecutor:
         return []
 
     @property
-    def unlogged_calls(self) -> dict[bytes, Sequence[bytes]]:
+    def attempts(self) -> dict[int, Attempts]:
         return {}
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:

@@ -4,11 +4,10 @@ from libc.stdint cimport INT64_MAX
 from libc.string cimport memcmp
 
 from dynomite_mp.datastore.redis.expectations cimport EntryKeys
-from dynomite_mp.datastore.redis.per_write cimport add_simple, name_in
+from dynomite_mp.datastore.redis.per_write cimport add_simple, name_in, with_attempt
 from dynomite_mp.datastore.redis.plans cimport Plan, Script
 from dynomite_mp.datastore.redis.steps cimport elements_at, elements_in, new_draft, take_draft, text_at
 from dynomite_mp.protocol.buffer cimport Buf
-from dynomite_mp.protocol.command_lookup cimport command_lookup
 from dynomite_mp.protocol.log.slices cimport Slice, Strings, Writes, bytes_of, slice_of
 from dynomite_mp.protocol.log.unpacking cimport take_count, take_string, take_value
 from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk
@@ -17,15 +16,12 @@ from dynomite_mp.protocol.log.entries import MODIFY
 from dynomite_mp.protocol.redis import script_notes
 from dynomite_mp.protocol.redis import script_probes
 from dynomite_mp.protocol.redis import script_rights
-from dynomite_mp.protocol.redis.databases import addressed, named
+from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import array_of
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.transaction_commands import reply_of, words_in
 
 PAUSE_EVERY = 4096                  # commands
-
-cdef frozenset DEADLINE_IDS = frozenset([
-    command_lookup(name, len(name)) for name in b"expire pexpire expireat pexpireat persist getex".split()])
 
 
 cdef class Calls:
@@ -53,7 +49,8 @@ cdef class Calls:
                 self.note_script(script, result)
                 continue
             self.replies.push(result, 0)
-            note_unlogged(plan, self.database, slice_of(plan.asked[at]), result)
+            plan.attempts = with_attempt(
+                plan.attempts, self.writes.count, self.database, slice_of(plan.asked[at]), result)
             if result.p[0] == c'-':
                 self.writes.extend(self.effects.of_error(self.database, plan.asked[at], bytes_of(&result)))
             elif script is None and not add_simple(
@@ -93,7 +90,8 @@ cdef class Calls:
             value, name = take_value(&notes, True, 0), name_in(&command)
             if name.n < 5 or memcmp(name.p, b"dyno:", 5):
                 said = reply_of(value)
-                note_unlogged(self.plan, self.database, command, slice_of(said))
+                self.plan.attempts = with_attempt(
+                    self.plan.attempts, self.writes.count, self.database, command, slice_of(said))
                 if not add_simple(self.writes, self.database, NULL, command, slice_of(said), self.entry.started_ms):
                     self.effects.note_call(self, take_value(&note, True, 0), said, *written)
                 continue
@@ -110,17 +108,6 @@ cdef class Calls:
             elif keys:
                 self.entry.note_probe(slice_of(keys[0]), min(int(value), <object>INT64_MAX))
         return 0
-
-
-cdef int note_unlogged(Plan plan, int database, Slice command, Slice reply) except -1:
-    """Keep a change of a deadline whose reply is 0 or null."""
-    cdef Slice name
-    if reply.p[0] == c'_' or not memcmp(reply.p, b":0", 2) or not memcmp(reply.p, b"$-", 2):
-        name = name_in(&command)
-        if command_lookup(name.p, name.n) in DEADLINE_IDS:
-            plan.unlogged = plan.unlogged or []
-            plan.unlogged.append(addressed(bytes_of(&command), database))
-    return 0
 
 
 cdef object take_call(Slice* notes, Slice* command):

@@ -19,7 +19,7 @@ from libc.string cimport memcmp, strncasecmp
 
 from dynomite_mp.datastore.redis.calls cimport Calls
 from dynomite_mp.datastore.redis.expectations cimport EntryKeys
-from dynomite_mp.datastore.redis.per_write cimport KIND_OVERWRITE, name_in
+from dynomite_mp.datastore.redis.per_write cimport KIND_OVERWRITE, name_in, with_attempt
 from dynomite_mp.datastore.redis.plans cimport NO_STEPS, Plan, Script, new_plan, plans_for, wrap_scripts
 from dynomite_mp.datastore.redis.steps cimport Steps, about_each, as_steps, steps_of
 from dynomite_mp.datastore.work cimport Work
@@ -61,7 +61,7 @@ cdef class RedisExecutor:
     cdef object connection, owns, rights, watches, effects, position, values, write, field_deadlines, trials
     cdef dict functions             # the datastore's, when they were last listed
     cdef dict watched               # Watches.by_key
-    cdef readonly dict unlogged_calls
+    cdef readonly dict attempts
     cdef dict unlogged_reads        # an ordered set
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
@@ -136,7 +136,6 @@ cdef class RedisExecutor:
         cdef Calls calls
         cdef EntryKeys entry = EntryKeys.__new__(EntryKeys)
         cdef Py_ssize_t at
-        self.unlogged_calls = {}
         if self.calls_unknown_function(plans):
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
@@ -187,6 +186,7 @@ cdef class RedisExecutor:
         self.note_unlogged_reads(plans, entry)
         for work in works:
             take_results(work)
+        self.attempts = attempts_by_work(works)
         return entry.executed
 
     cdef int note_unlogged_reads(self, list plans, EntryKeys entry) except -1:
@@ -213,7 +213,8 @@ cdef class RedisExecutor:
         cdef Plan plan
         operations, are_merged = [plan.writes.listed() for plan in plans], [plan.given is not None for plan in plans]
         for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, now_ms))):
-            plan.writes = as_writes(writes)
+            earlier, plan.writes = plan.writes, as_writes(writes)
+            move_attempts(plan, earlier, plan.writes)
 
     def _store_again(self, list plans, record, now_ms):
         """Write the values of the keys that may be mislogged, here and at the followers."""
@@ -332,7 +333,9 @@ cdef class RedisExecutor:
     cdef int finish(self, Plan plan, Strings replies, EntryKeys entry) except -1:
         if plan.run is not None:
             plan.reply = replies = with_refused(replies, plan.refused) if plan.refused else replies
-            plan.writes = entry.checked(plan.run.writes(replies, self.effects), KIND_OVERWRITE)
+            made = plan.run.writes(replies, self.effects)
+            plan.attempts = plan.run.attempts
+            set_checked(plan, made, entry)
         elif plan.given is not None:
             self.finish_given(plan, replies, entry)
         elif plan.how == transactions.EVICTED:
@@ -350,7 +353,8 @@ cdef class RedisExecutor:
                     made = self.effects.of_error(plan.database, plan.commands[0], reply)
                 else:
                     made = self.effects.writes_of(plan.database, plan.row, plan.words, plan.commands[0], reply)
-                plan.writes = entry.checked(as_writes(made), KIND_OVERWRITE)
+                plan.attempts = with_attempt(None, 0, plan.database, slice_of(plan.commands[0]), slice_of(reply))
+                set_checked(plan, as_writes(made), entry)
         return 0
 
     cdef int finish_calls(self, Plan plan, Calls calls, EntryKeys entry) except -1:
@@ -372,13 +376,13 @@ cdef class RedisExecutor:
                     strays.append(key)
         if strays:
             writes = as_writes(without_keys(writes.listed(), set(strays)))
+            move_attempts(plan, calls.writes, writes)
             if plan.reply[0] != c'-':
                 plan.reply = error_line("stray_key", strays[0])
         if plan.watch and plan.asked[0] == transactions.MOVED_AWAY:
             writes = as_writes([(MODIFY, *one[1:]) for one in writes.listed()])
-        if plan.unlogged:
-            self.unlogged_calls[plan.request] = plan.unlogged
-        plan.messages, plan.strays, plan.writes = calls.messages, strays, entry.checked(writes, KIND_OVERWRITE)
+        plan.messages, plan.strays = calls.messages, strays
+        set_checked(plan, writes, entry)
         return 0
 
     cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
@@ -507,6 +511,50 @@ cdef bint may_flush(list plans, list replies) except -1:
 
 cdef Strings replies_of_run(Plan plan):
     return plan.reply if plan.steps.used else with_refused((), plan.refused)
+
+
+cdef int set_checked(Plan plan, Writes writes, EntryKeys entry) except -1:
+    plan.writes = entry.checked(writes, KIND_OVERWRITE)
+    return 0 if plan.writes.count == writes.count else move_attempts(plan, writes, plan.writes)
+
+
+cdef int move_attempts(Plan plan, Writes old, Writes new) except -1:
+    """Keep each attempt behind the writes that preceded it, when writes are added or removed."""
+    cdef Py_ssize_t end = 0
+    if plan.attempts is None:
+        return 0
+    places, ends = {}, [0]
+    for at, write in reversed(list(enumerate(new.listed()))):
+        places.setdefault((write[KIND], write[DATABASE], write[COMMAND]), []).append(at)
+    for write in old.listed():
+        if left := places.get((write[KIND], write[DATABASE], write[COMMAND])):
+            end = max(end, left.pop() + 1)
+        ends.append(end)
+    plan.attempts = [(ends[place], command) for place, command in plan.attempts]
+    return 0
+
+
+cdef dict attempts_by_work(works):
+    cdef dict found = {}
+    cdef Py_ssize_t at
+    for at in range(len(works)):
+        if attempts := attempts_of(works[at]):
+            found[at] = attempts
+    return found
+
+
+cdef list attempts_of(Work work):
+    cdef Plan plan
+    cdef list found = None
+    cdef Py_ssize_t start = 0
+    if type(work.plan) is not list:
+        return (<Plan>work.plan).attempts
+    for plan in <list>work.plan:
+        if plan.attempts is not None:
+            found = found or []
+            found += [(start + place, command) for place, command in plan.attempts] if start else plan.attempts
+        start += plan.writes.count
+    return found
 
 
 cdef int take_results(Work work) except -1:

@@ -13,6 +13,7 @@ cdef class Run:
     cdef Strings keys               # of the writes, each with the place of its step
     cdef Strings probed, overwritten
     cdef bint is_write
+    cdef list attempts              # as in Plan
 
     cdef bint take(self, Slice command, int64_t now_ms) except -1
     cdef Writes writes(self, Strings replies, effects)

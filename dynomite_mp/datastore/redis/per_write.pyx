@@ -23,7 +23,7 @@ from dynomite_mp.protocol.verdicts cimport EFFECT_SAME, EXPIRY_ABSOLUTE
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.commands import COMMAND_IDS, COMMANDS
-from dynomite_mp.protocol.redis.databases import named, unaddressed
+from dynomite_mp.protocol.redis.databases import addressed, named, unaddressed
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -69,6 +69,9 @@ cdef bytes JOINS = bytes([
     and ":" not in row.name and (row.access == "read" or row.replicate != "none") for row in BY_ID])
 cdef bytes SIMPLE = bytes([JOINS[at] and row.key_spec == "1:1:1" for at, row in enumerate(BY_ID)])
 cdef bytes ORDERED_HEAD = transactions.wrap([], transactions.READ, [b""], transactions.ORDERED).rpartition(b"$")[0]
+cdef bytes CHANGES_DEADLINE = bytes([
+    row is not None and row.name in ("expire", "pexpire", "expireat", "pexpireat", "persist", "getex")
+    for row in BY_ID])
 cdef bytes FORMS = bytes([form_of(row) for row in BY_ID])
 
 
@@ -277,6 +280,16 @@ cdef bint add_simple(Writes found, int database, const Slice* known, Slice comma
     return True
 
 
+cdef list with_attempt(list attempts, Py_ssize_t place, int database, Slice command, Slice reply):
+    """Add a change of a deadline whose reply is 0, null or WRONGTYPE. `attempts` is None while it is empty."""
+    cdef const char* p = reply.p
+    if p[0] == c'_' or not memcmp(p, b":0", 2) or not memcmp(p, b"$-", 2) or not memcmp(p, b"-W", 2):
+        if CHANGES_DEADLINE[id_of(&command)]:
+            attempts = attempts or []
+            attempts.append((place, addressed(bytes_of(&command), database) if database else bytes_of(&command)))
+    return attempts
+
+
 cdef class Run:
     """Neighbouring commands of a request that have one key each, in database 0.
 
@@ -322,6 +335,7 @@ cdef class Run:
         for at in range(self.keys.used):
             key = &self.keys.slices[at]
             command, reply = self.steps.slices[key.number], replies.slices[key.number]
+            self.attempts = with_attempt(self.attempts, found.count, 0, command, reply)
             if reply.p[0] == c'-':
                 found.extend(effects.of_error(0, bytes_of(&command), bytes_of(&reply)))
             elif not add_simple(found, 0, key, command, reply, 0):

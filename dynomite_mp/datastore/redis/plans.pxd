@@ -30,7 +30,7 @@ cdef class Plan:
     # The results; see Work. The reply of a run is the list of its replies.
     cdef Writes writes
     cdef object reply, strays, messages, failed
-    cdef list unlogged              # see Executor.unlogged_calls; None if there are none
+    cdef list attempts              # see interface.Attempts; None if there are none
 
     cdef bint is_transaction(self) except -1
 

@@ -10,7 +10,7 @@ from dynomite_mp.replication.log.late_writes cimport LaterWrites
 from dynomite_mp.replication.log.local_copy cimport LocalCopy
 from dynomite_mp.replication.log.overwrites cimport Acknowledgement, Overwrites
 
-cdef int AT_ANY, AT_MAJORITY, BLIND, MERGE, OVERWRITE, MANY_COMMANDS, REPLY_BYTES_KEPT, UNLOGGED_BYTES_MOST
+cdef int AT_ANY, AT_MAJORITY, BLIND, MERGE, OVERWRITE, MANY_COMMANDS, REPLY_BYTES_KEPT
 cdef double SLOW_SHARE
 cdef object AT_ONE, AT_QUORUM, BLIND_REPLY, Entry, Transaction
 

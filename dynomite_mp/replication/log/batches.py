@@ -51,7 +51,7 @@ from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, only_deadlines
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
@@ -62,8 +62,6 @@ LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the di
 SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace a leader for being busy
 MERGE_IDLE_ROUNDS: Final = 30
 MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
-UNLOGGED_BYTES_MOST: Final = 64 << 10  # of a transaction whose requests stay in memory for a second
-UNLOGGED_BYTES_PER_KEY: Final = 256  # in addition, because filtering many small requests would be slow
 
 
 class Batches:
@@ -81,7 +79,7 @@ class Batches:
         self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)
-        self._later = LaterWrites(copy, self._began_us, env.commands.sets_deadline)
+        self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
         self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
@@ -453,9 +451,8 @@ class Batches:
         if batch.notes:
             operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
         if batch.has_commands:
-            whole = Transaction(batch.started_us, seq, batch.journal, batch.asked, self._executor.unlogged_calls)
-            is_small = batch.size_bytes <= UNLOGGED_BYTES_MOST + UNLOGGED_BYTES_PER_KEY * len(batch.journal)
-            self._later.recent.append(whole if is_small else only_deadlines(self._env, whole))
+            attempts = {batch.heads[at][:2]: own for at, own in self._executor.attempts.items()}
+            self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, attempts))
         batch.entry = Entry(
             self._term, seq, self._copy.commit, operations, executed.keys,
             present,  # type: ignore[arg-type]  # it is only encoded

@@ -7,7 +7,7 @@ from dynomite_mp.replication.log.overwrites cimport Acknowledgement
 
 @cython.final
 cdef class LaterWrites:
-    cdef object _copy, _sets_deadline
+    cdef object _copy
     cdef public object recent
     cdef int64_t _recent_us, _recent_after
 

@@ -11,23 +11,13 @@ that the overwrite's coordinator had seen does not; see Acknowledgement.
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, pairwise
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import (
-    COMMAND,
-    DEADLINE,
-    KEYS,
-    KIND,
-    OVERWRITE,
-    TIMESTAMP,
-    Operation,
-    Write,
-    entry_of,
-)
-from dynomite_mp.protocol.log.messages import WRITE
-from dynomite_mp.protocol.log.records import Asked, Request, compile_constructors
+from dynomite_mp.datastore.interface import Attempts
+from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, TIMESTAMP, Operation, Write, entry_of
+from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
 from dynomite_mp.replication.log.environment import Environment
@@ -47,22 +37,11 @@ class Transaction(NamedTuple):
     seq: int
     keys: Keys
     """Those that its requests name."""
-    unlogged: Sequence[Asked]
-    """Its requests, because the log has no trace of an EXPIRE that found no key."""
-    calls: Mapping[bytes, Sequence[bytes]]
-    """See Executor.unlogged_calls."""
+    attempts: Mapping[tuple[int, int], Attempts]
+    """By the origin and number of their request. The log has no trace of an EXPIRE that found no key."""
 
 
 compile_constructors(Transaction)
-
-
-def only_deadlines(env: Environment, whole: Transaction) -> Transaction:
-    """Keep only the commands that change a deadline, so that large values do not stay in memory."""
-    kept = []
-    for asked in whole.unlogged:
-        if commands := list(filter(env.commands.sets_deadline, _commands_of(asked, whole))):
-            kept.append(Asked(asked.sender, asked.origin, Request(asked.request.number, WRITE, 0, 0, commands, 0, 0)))
-    return Transaction(whole.started_us, whole.seq, whole.keys, kept, {})
 
 
 class MissedWrites:
@@ -89,7 +68,7 @@ class MissedWrites:
             keys = self._transactions.keys() & entry.keys
             keys |= {ALL_KEYS} if may_write_any_key(entry) else set()
             for key in keys:
-                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, (), {}))
+                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, {}))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
                 for write in writes:
                     for key, other in self._copy.datastore.linked_keys(write, self._transactions):
@@ -132,9 +111,8 @@ class MissedWrites:
 class LaterWrites:
     """The leader's recent transactions, by time."""
 
-    def __init__(self, copy: LocalCopy, now_us: int, sets_deadline: Callable[[bytes], bool]) -> None:
+    def __init__(self, copy: LocalCopy, now_us: int) -> None:
         self._copy = copy
-        self._sets_deadline = sets_deadline
         self.recent: deque[Transaction] = deque()
         self._recent_us, self._recent_after = now_us, copy.log.last  # `recent` has all from that time and entry on
 
@@ -210,33 +188,9 @@ class LaterWrites:
     def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:
         """Yield each operation's origin, time, reply and writes. Those include its attempts to change a deadline."""
         for one in later:
-            requests = {(asked.origin, asked.request.number): asked for asked in one.unlogged}
             for origin, number, when, reply, writes, _ in self._operations([one]):
-                commands = list(_commands_of(requests[origin, number], one)) if (origin, number) in requests else []
-                yield origin, when, reply, self._interleaved(writes, commands, when // 1000)
-
-    def _interleaved(self, writes: Sequence[Write], commands: list[bytes], now_ms: int) -> Sequence[Write]:
-        """An attempt may precede all writes of its request, because a change that had an effect overrides it. It must
-        not pass a RENAME or COPY. If its place among those is unknown, only a PERSIST counts: it deletes nothing."""
-        datastore = self._copy.datastore
-        attempts = [datastore.attempt_of(one, now_ms) if self._sets_deadline(one) else None for one in commands]
-        if not any(attempts):
-            return writes
-        copies = [at for at, write in enumerate(writes) if datastore.copies_key(write)]
-        writes = list(writes)
-        copying = {writes[at][COMMAND] for at in copies}
-        places = [at for at, command in enumerate(commands) if command in copying]
-        if len(places) == len(copies):
-            groups = [attempts[start:end] for start, end in pairwise([0, *places, len(commands)])]
-        else:
-            groups = [[one for one in attempts if one and not one[DEADLINE]]] * (len(copies) + 1)
-        bounds = pairwise([0, *(at + 1 for at in copies), len(writes)])
-        parts = [(*group, *writes[start:end]) for group, (start, end) in zip(groups, bounds, strict=True)]
-        return [write for part in parts for write in part if write]
-
-
-def _commands_of(asked: Asked, transaction: Transaction) -> Iterator[bytes]:
-    if asked.request.kind == WRITE:
-        payload = asked.request.payload
-        for command in [payload] if type(payload) is bytes else payload:
-            yield from transaction.calls.get(command, [command])
+                merged = list(writes)
+                for place, command in reversed(one.attempts.get((origin, number), ())):
+                    if attempt := self._copy.datastore.attempt_of(command, when // 1000):
+                        merged.insert(place, attempt)
+                yield origin, when, reply, merged

@@ -207,8 +207,8 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     entry = Entry(1, 1, 0, [(2, 1, 20, None, [(MODIFY, 0, (), request(*command.split()), b"", 0)], 0)])
     log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
     copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
-    later = [Transaction(20, 1, NO_KEYS, (), {})]
-    writes = LaterWrites(copy, 0, bool).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, 0)
+    later = [Transaction(20, 1, NO_KEYS, {})]
+    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, 0)
     assert writes == [sets[number] for number in kept]
 
 
@@ -317,6 +317,39 @@ def test_an_expiry_is_repeated_if_it_ran_with_a_large_write(is_transaction):
     deliver()
     settle(world)
     assert ask(leader, "PTTL", "k") > 0
+
+
+RENEWED_KEYS = {
+    "PEXPIRE new 90000; RENAME o t": "new",
+    "RENAME o t; PEXPIRE new 90000": "new",
+    "PERSIST k; RENAME k t": "t",
+    "INCR o; RENAME k t; PERSIST t; RENAME t u": "u",
+    "PEXPIRE o 50000; INCR o; RENAME k t; PERSIST t; RENAME t u": "u",
+}
+
+
+@pytest.mark.parametrize(("text", "key"), RENEWED_KEYS.items())
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_an_expiry_without_effect_keeps_its_place_among_the_writes(text, key, is_transaction):
+    world = started()
+    leader, first, second = leader_first(world)
+    ask(first, "MSET", "k", 1, "o", 2, level="DC_QUORUM")
+    deliver = delay_overwrites(first)
+    for late in ("k", "new"):
+        ask(first, "SET", late, 5, "PX", 30000)
+    calls = [*(tuple(one.encode().split()) for one in text.split(";")), (b"APPEND", b"large", b"x" * 100_000)]
+    if is_transaction:
+        keys = [b"k", b"new", b"o", b"t", b"u", b"large"]
+        wrapped = transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in calls])
+        second.ask(wrapped, keys, True, AT_MAJORITY, Asker(id))
+    else:
+        for words in calls:
+            send(second, words, "DC_ONE", lambda *_: None)
+    assert world.run(1, lambda: stored(leader, "large"))
+    deliver()
+    settle(world)
+    assert (stored(leader, key), 0 < ask(leader, "PTTL", key) <= 30000) == (b"5", False)
+    assert differences(world) == []
 
 
 @pytest.mark.parametrize(
