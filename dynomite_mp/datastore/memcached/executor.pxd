@@ -14,7 +14,7 @@ cdef class Step:
     cdef public bytes command
     cdef public list words
     cdef public object kind
-    cdef public bint hides_creation
+    cdef public bint hides_creation, may_copy
 
 
 @cython.final

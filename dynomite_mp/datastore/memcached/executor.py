@@ -20,6 +20,7 @@ Invariants:
 - An entry's size is bounded, although a request of a few bytes may put a whole item into it.
 - A merged change that finds no item is logged, or its sender is asked for the whole item. The item may have expired
   here, or may still be on its way from a third datacenter. So the log needs no CANCELLED write for an early entry.
+  If the sender's item is outdated, the change is logged as a miss.
 """
 
 from collections.abc import Callable, Sequence
@@ -30,6 +31,7 @@ from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.delayed_flush import with_deadline
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
+from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
@@ -89,10 +91,12 @@ OFFERED_AT_ONCE, OFFERED_BYTES = 16, 4 << 20
 class Step:
     """One command. The plan of a Work is a list of these."""
 
-    def __init__(self, command: bytes, words: Words, kind: int | None = None) -> None:
+    def __init__(self, command: bytes, words: Words, kind: int | None = None, may_copy: bool = False) -> None:
         self.command, self.words = command, words
         self.kind = kind
         """The kind of its write, if that was decided by a coordinator or a merge."""
+        self.may_copy = may_copy
+        """If it finds no item, the item of its sender is good enough. Otherwise it is logged as a miss."""
         self.hides_creation = _hides_creation(words)
 
 
@@ -145,7 +149,7 @@ class MemcacheExecutor:
             work.writes = _kept_with_key(writes[0])
             return work
         writes = [write for write in writes if write[COMMAND]]
-        steps = [Step(write[COMMAND], words_in(write[COMMAND]), write[KIND]) for write in writes]
+        steps = [Step(one[COMMAND], words_in(one[COMMAND]), one[KIND], one[EXPECTED] != NO_COPY) for one in writes]
         is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
         size_bytes = sum(len(write[COMMAND]) for write in writes)
         return Work(True, [write[KEYS][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
@@ -196,9 +200,10 @@ class MemcacheExecutor:
                         _update_outdated(outdated, work, made)
                 if missing:
                     _note_missing(missing, executed)
-                    if step.kind == MODIFY and not made:
+                    if not step.may_copy:
+                        made = [*map(miss, missing), *made]
+                    elif step.kind == MODIFY and not made:
                         work.failed = [*work.failed, *missing]
-                    made = [*map(miss, missing), *made] if step.kind is None else made
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
                     refused.append((work, step.words[1]))
                 for write in made:

@@ -177,17 +177,27 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
         return b"%b K 0 0 1\r\n%d" % (name, value)
 
     evict, delete, incr = b"", b"delete K", b"incr K 1"
+    expire, touch = b"touch K -1", b"touch K 900"
+    both_add = [(0, evict), (1, evict), (0, store(b"add", 2))]
     cases = {  # the side and the command of each step, and the value after the merge
         b"again": ([(0, delete), (0, store(b"add", 2)), (1, delete), (1, store(b"add", 3))], (b"3",)),
         b"both": ([(1, delete), (1, store(b"add", 2)), (0, evict), (0, store(b"add", 3))], (b"2", b"3")),
         b"added": ([(0, delete), (1, evict), (1, store(b"add", 2))], (b"2",)),
         b"added_at_leader": ([(1, delete), (0, evict), (0, store(b"add", 2))], (b"2",)),
-        b"expired": ([(1, b"touch K -1"), (0, evict), (0, store(b"add", 2))], (b"2",)),
+        b"expired": ([(1, expire), (0, evict), (0, store(b"add", 2))], (b"2",)),
         b"deleted": ([(0, evict), (0, store(b"add", 2)), (1, delete)], (None,)),
         b"counted": ([(0, delete), (1, store(b"replace", 2)), (1, incr)], (b"3",)),
         b"missed": ([(0, incr), (1, store(b"replace", 5)), (1, evict), (1, incr)], (None,)),
         b"replaced": ([(1, evict), (1, store(b"add", 2)), (0, store(b"replace", 3))], (b"3",)),
         b"outdated": ([(1, store(b"replace", 5)), (1, evict), (1, incr), (0, evict), (0, store(b"add", 3))], (None,)),
+        b"recached": ([(1, expire), (0, b"mg K R9000")], (None,)),
+        b"leased": ([(1, store(b"replace", 2)), (1, expire), (0, evict), (0, b"mg K N900")], (None,)),
+        b"counted_too_late": ([(0, expire), (1, incr)], (None,)),
+        b"old_value_touched": ([(0, store(b"replace", 5)), (0, evict), (1, touch)], (None, b"5")),
+        b"old_value_counted": ([(0, store(b"replace", 5)), (0, evict), (1, incr)], (None, b"6")),
+        b"added_after_expiry": ([(1, store(b"replace", 2)), (0, expire), (0, store(b"add", 3))], (b"3",)),
+        b"first_add_expired": ([*both_add, (0, expire), (1, store(b"add", 3))], (b"3",)),
+        b"reset": ([(1, incr), (1, delete), (0, evict), (0, store(b"add", 5))], (None, b"5")),
     }
     with running_cluster(layout, data_store="memcache", peer_silence_ms=2000, timeout=30_000) as cluster:
         cluster.wait_leading()
@@ -201,7 +211,7 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
 
         with Text(sides[0].host) as one, Text(sides[1].host) as other:
             for key in cases:
-                assert one.set(key, b"1") == b"STORED\r\n"
+                assert one.set(key, b"1", 0, 3000) == b"STORED\r\n"
             wait_for(lambda: all(values(key) == {b"1"} for key in cases), 30, "the items")
             for node, peer in links:
                 rest(node, f"/peer/down/{peer.host}")
