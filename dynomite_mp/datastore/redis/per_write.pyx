@@ -61,7 +61,7 @@ cdef int form_of(row) except -1:
 
 cdef int KIND_OVERWRITE = OVERWRITE, KIND_MODIFY = MODIFY
 cdef Slice NOTHING = slice_of(b"")
-cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"]
+cdef uint32_t SET_ID = COMMAND_IDS["set"], DEADLINE_ID = COMMAND_IDS["pexpireat"], ZADD_ID = COMMAND_IDS["zadd"]
 cdef uint32_t EVAL_ID = COMMAND_IDS["eval"], TRANSACTION_ID = COMMAND_IDS["dyno:unit"], XADD_ID = COMMAND_IDS["xadd"]
 cdef list BY_ID = [None, *COMMANDS]
 cdef bytes JOINS = bytes([
@@ -264,6 +264,8 @@ cdef bint add_simple(Writes found, int database, const Slice* known, Slice comma
             return False
         deadline = max(deadline, 1)
     if form == FORM_POP and (reply.p[0] != c'$' or reply.p[1] == c'-'):
+        return True
+    if row.id == ZADD_ID and (reply.p[0] == c'_' or not memcmp(reply.p, b"$-", 2)):     # INCR, and a condition failed
         return True
     if form in (FORM_IF_CHANGED, FORM_DEADLINE, FORM_DELETE) and (
             effect_of(row, command.p, &scan, reply.p, reply.n, new_draft()) != EFFECT_SAME):

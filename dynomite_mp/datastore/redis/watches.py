@@ -62,6 +62,8 @@ class Watch:
     keys: set[bytes] = field(default_factory=set)
     existing: set[bytes] = field(default_factory=set)
     """Those that existed at their WATCH."""
+    expiring: set[bytes] = field(default_factory=set)
+    """Those that had a deadline then."""
     sizes: dict[bytes, bytes] = field(default_factory=dict)
     members: set[tuple[bytes, bytes]] = field(default_factory=set)
     """Watched sets, each with a member that it is known to have."""
@@ -97,6 +99,7 @@ class Watches:
             if left_ms >= NO_DEADLINE:
                 watch.existing.add(key)
             if left_ms >= 0:
+                watch.expiring.add(key)
                 watch.deadline = min(watch.deadline, now_ms + left_ms)
 
     def note_sizes(self, name: bytes, keys: Sequence[bytes], fields: "FieldDeadlines") -> Job[None]:
@@ -150,6 +153,8 @@ class Watches:
             for key in keys:
                 for watch in self.by_key.get(key, ()):
                     if name == b"sadd" and watch.members and (key, *words_in(write[COMMAND])[2:]) in watch.members:
+                        continue
+                    if name == b"persist" and key not in watch.expiring:  # GETEX does not report whether it had one
                         continue
                     is_same = is_unchanged and is_unchanged(words, write[EXPECTED], key in watch.existing)
                     watch.has_changed |= not is_same

@@ -132,6 +132,8 @@ def writes_of(database: int, row: Command, words: Words, command: bytes, reply: 
         is_void = name in ("copy", "renamenx") and reply == b":0\r\n"  # it must not win a conflict
         is_void = is_void or (name == "rename" and words[1] == words[2])
         return [] if is_void else _as_it_is(database, row, words, command)
+    if name == "smove" and words[1] == words[2]:
+        return []
     if name in ("lmove", "rpoplpush", "smove") and (parts := moved(command, reply)) is not None:
         return [_write(database, part.args, part.raw, row, reply) for part in frame_requests(parts)[0]]
     made = effect(command, reply)

@@ -34,6 +34,7 @@ KEY_COUNTS: Final = {
     **dict.fromkeys((b"ping", b"echo", b"time", b"publish", b"spublish"), 0),
     **dict.fromkeys((b"copy", b"move"), None),  # they can write to another database
     **dict.fromkeys((b"pfadd", b"pfmerge"), None),  # they can fail after they have written
+    b"getex": None,  # WRONGTYPE is noted as a missing key, because a late SET must get the expiry
 }
 """How many of a command's first arguments are keys; -1: all. None: the wrapper has to look closer."""
 
@@ -64,11 +65,12 @@ local function probe_in(there, key)
 end
 local function other(call, ...)
   local name, a = tostring((...)):lower(), {...}
-  if name == 'pfadd' or name == 'pfmerge' then
-    for i = 2, name == 'pfadd' and 2 or #a do if use(a[i]) then return refuse(call) end end
+  if name == 'pfadd' or name == 'pfmerge' or name == 'getex' then
+    for i = 2, name == 'pfmerge' and #a or 2 do if use(a[i]) then return refuse(call) end end
     local r = real.pcall(...)
     if type(r) ~= 'table' or not r.err then return r end
     if r.err:find('INVALIDOBJ') then notes[#notes + 1] = cmsgpack.pack({'%(partial)b', tostring(a[2])}, 0) end
+    if name == 'getex' and r.err:find('WRONGTYPE') then note(false, ...) end
     return call(...)
   end
   local is_swap = name == 'swapdb' and (tonumber(a[2]) == 0 or tonumber(a[3]) == 0)

@@ -38,10 +38,14 @@ def store():
         yield client
 
 
-def run(client, commands):
+def new_executor():
+    return RedisStore("shard", lambda _: True, StoreOptions()).executor()
+
+
+def run(client, commands, executor=None):
     """Return the work of a leader's executor, after its transaction."""
     assert RedisCommands.joining(as_strings(commands), 0) == len(commands)
-    executor = RedisStore("shard", lambda _: True, StoreOptions()).executor()
+    executor = executor or new_executor()
     work = executor.prepare_run(commands, 2, 0)
     job, replies = executor.run([work], b"record", lambda: 0), None
     with contextlib.suppress(StopIteration):
@@ -94,3 +98,11 @@ def test_pipelined_scripts_reach_every_rack_of_a_disk_engine():
         with stage.cluster.nodes[0].connect(30) as client:
             assert many(client, [(b"EVAL", INCR.encode(), b"1", b"n")] * 50) == list(range(1, 51))
         stage.cluster.wait_equal()
+
+
+@pytest.mark.parametrize("call", ["call", "pcall"])
+def test_a_getex_of_another_type_in_a_script_is_kept_for_a_late_set(store, call):
+    script, executor = f"return redis.{call}('GETEX', KEYS[1], 'EX', 900)", new_executor()
+    work = run(store, [request("RPUSH", "k", 1), request("EVAL", script, 1, "k")], executor)
+    assert (unpack(work.reply)[1][:10], len(work.writes)) == (b"-WRONGTYPE", 1)
+    assert executor.attempts == {0: [(1, request("GETEX", "k", "EX", 900))]}

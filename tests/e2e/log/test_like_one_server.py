@@ -59,6 +59,8 @@ def test_a_write_before_watch_aborts_nothing(cluster, place):
         (("ZADD", "zset", 2, "a"), True), (("DEL", "set"), True), (("COPY", "set", "none"), True),
         (("ZADD", "zset", 2, "nx"), True), (("ZADD", "zset", "GT", 2, "CH"), True),
         (("GEOADD", "zset", 8, 47, "CH"), True), (("ZADD", "zset", "XX", "CH", 1, "CH"), False),
+        (("ZADD", "zset", "NX", "INCR", 1, "a"), False), (("ZADD", "zset", "INCR", -5, "a"), True),
+        (("SMOVE", "set", "set", "a"), False),
     ],
 )  # fmt: skip
 def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
@@ -66,6 +68,13 @@ def test_only_a_change_aborts_a_transaction(cluster, words, is_change):
         many(client, [("SADD", "set", "a"), ("ZADD", "zset", 1, "a", 1, "nx", 1, "CH"), ("PFADD", "hll", "a")])
         reply = many(client, [("WATCH", "none", "set", "zset", "hll"), words, ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1]
     assert reply == (None if is_change else [1])
+
+
+@pytest.mark.parametrize(("key", "reply"), [("lasting", [1]), ("expiring", None)])
+def test_getex_with_persist_changes_only_a_key_with_a_deadline(cluster, key, reply):
+    with cluster.nodes[1].connect(30) as client:
+        many(client, [("SET", "lasting", 1), ("SET", "expiring", 1, "EX", 900), ("WATCH", "lasting", "expiring")])
+        assert many(client, [("GETEX", key, "PERSIST"), ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1] == reply
 
 
 @pytest.mark.parametrize(("member", "reply"), [("a", [1]), ("b", None)])
