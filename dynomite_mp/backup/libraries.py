@@ -27,7 +27,12 @@ end
 library()
 return real['functions:' .. names .. ';']
 """
-PROBED: Final = re.compile(r"functions:([\w ]*);")
+PROBED: Final = re.compile(r"'functions:([^;]*);")
+FUNCTION_NAMES: Final = re.compile(r"( \w+)+", re.ASCII)
+# This runs the code with the server's own API, which differs between Redis and Valkey. It fails on purpose too.
+TRIAL: Final = b"%b\nlocal function library(...) %b\nend library() dynomite_mp_passed()"
+NAME: Final = re.compile(rb"""\b(name=["']?)\w+""", re.IGNORECASE)
+REFUSED: Final = re.compile(r"unknown command|Error compiling|Error registering|metadata|Library name|Engine '")
 WITHOUT_LIBRARIES: Final = "--match '*' leaves out the libraries"
 
 Call = Callable[..., Any]
@@ -50,10 +55,15 @@ def check(call: Call, codes: Sequence[bytes]) -> None:
     }
     for code in codes:
         name = library_name(code)[:100].decode(errors="replace")
-        error = str(call("FUNCTION", "LOAD", PROBE % code.partition(b"\n")[2]))
-        if "unknown command" in error or "Error compiling" in error:
+        head, _, body = code.partition(b"\n")
+        error = str(call("FUNCTION", "LOAD", TRIAL % (NAME.sub(rb"\1dynomite_mp_probe", head), body)))
+        if REFUSED.search(error) and "global variable 'dynomite_mp_passed'" not in error:
             raise BackupError(f"the cluster refuses the function library {name}: {error[:200]}", WITHOUT_LIBRARIES)
-        for function in probed[1].split() if (probed := PROBED.search(error)) else ():
+        probed = PROBED.search(str(call("FUNCTION", "LOAD", PROBE % body)))
+        functions = probed[1].split() if probed else []
+        if probed and not (FUNCTION_NAMES.fullmatch(probed[1]) and len(set(functions)) == len(functions)):
+            raise BackupError(f"the library {name} has no function, or an invalid or repeated name", WITHOUT_LIBRARIES)
+        for function in functions:
             if owner := owners.get(function.lower()):
                 raise BackupError(
                     f"the function {function} of the library {name} is in the cluster's library {owner}",

@@ -5,11 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynomite_mp.backup import catalog, values
+from dynomite_mp.backup import catalog, libraries, values
 from dynomite_mp.backup.cluster import Cluster
 from dynomite_mp.backup.progress import now_ms, time_text
 from dynomite_mp.backup.rdb_file import file_pieces, read_batches
 from dynomite_mp.datastore import managed
+from dynomite_mp.errors import BackupError
 from tests.kit import rdb_values as kit
 from tests.kit import wall_clock
 from tests.kit.nodes import wait_for
@@ -142,3 +143,21 @@ def test_libraries_that_have_exchanged_functions_are_restored(node, tmp_path):
     node.call("FUNCTION", "LOAD", library("one", "b")), node.call("FUNCTION", "LOAD", library("two", "a"))
     succeeds("restore", tmp_path / "b", "--replace", *at(node))
     assert [node.call("FCALL", name, 0) for name in ("f_a", "f_b")] == [b"one", b"two"]
+
+
+@pytest.mark.parametrize("binary", kit.servers())
+def test_the_check_refuses_the_same_libraries_as_the_server(binary):
+    good = library("one", "a")
+    edits = [
+        ("", ""), ("redis.", "server."), ("redis.", "rdis."), ("redis.", "-- "), ("#!", ""), ("lua", "js"),
+        ("=one", "=o-ne"), ("=one", '="one"'), (" name=one", ""), ("f_", "f-"), ("end)", "end"), ("end)", "end) -- x"),
+    ]  # fmt: skip
+    with kit.server(binary) as store, kit.connect(store) as link:
+        for code in (good.replace(*edit).encode() for edit in edits):
+            reply, before = link.call("FUNCTION", "LOAD", "REPLACE", code), link.call("FUNCTION", "DUMP")
+            if isinstance(reply, Exception):
+                with pytest.raises(BackupError):
+                    libraries.check(link.call, [code])
+            else:
+                libraries.check(link.call, [code])
+            assert str(link.call("FUNCTION", "DUMP")) == str(before)
