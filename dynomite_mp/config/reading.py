@@ -177,12 +177,14 @@ def build(
 def finish(pool: str, given: Mapping[str, Given], reading: Reading, environ: Mapping[str, str]) -> Config:
     """Reads every value, checks them against each other, and makes the Config or raises."""
     if not reading.unreadable:
-        given = with_secrets(given, reading) | with_secrets(from_environment(environ, reading), reading)
+        in_file = with_secrets(given, reading)
+        given = in_file | with_secrets(from_environment(environ, reading), reading)
+        overridden = tuple(key for key, one in in_file.items() if one is not given[key])
         values = {key: read_setting(key, SETTINGS[key], given[key], reading) for key in SETTINGS if key in given}
         values = {key: value for key, value in values.items() if key not in reading.broken}
         if "listen" not in given and "tls_listen" in values:
             values["listen"] = values["tls_listen"]
-        config = complete(Config(**values, pool=pool, source=reading.source))
+        config = complete(Config(**values, pool=pool, source=reading.source, overridden=overridden))
         others, passed_over = other_nodes(config)
         config = replace(config, dyn_seeds=others)
         check_required(given, reading)

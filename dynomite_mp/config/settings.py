@@ -10,7 +10,7 @@ never changes, a reload makes another one.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from enum import Enum
 from pathlib import Path
 from typing import Any
@@ -599,6 +599,7 @@ class Config:
     source: str = ""  # the file, "" when there was none
     notes: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()  # those of the notes that are logged as warnings
+    overridden: tuple[str, ...] = field(default=(), compare=False)  # in the file and in the environment
 
     @property
     def cluster_names(self) -> tuple[str, ...]:

@@ -12,6 +12,9 @@ from typing import Any
 from dynomite_mp.config.reading import Config
 from dynomite_mp.config.settings import SETTINGS
 from dynomite_mp.config.values import ClientAuth, ClientUser, PeerTls, Seed, Server
+from dynomite_mp.errors import ConfigError
+from dynomite_mp.node.user_file import read_users
+from dynomite_mp.node.users_in_force import UsersInForce
 from dynomite_mp.supervisor.boot import BootError, StartOptions, read_config
 
 UNCHANGED = "the node goes on as it was"
@@ -42,7 +45,27 @@ def read_again(options: StartOptions, current: Config, in_force: Mapping[str, An
         for key, value in (in_force or {}).items()
         if key in OVERRIDABLE and key not in verdict.changes and _shown(value).upper() != _shown(getattr(new, key))
     )
-    return dataclasses.replace(verdict, lines=verdict.lines + overrides)
+    overrides += tuple(f"{key}: the node's environment overrides the value in the file" for key in new.overridden)
+    return dataclasses.replace(verdict, lines=verdict.lines + overrides + _about_users(current, new))
+
+
+def _about_users(current: Config, new: Config) -> tuple[str, ...]:
+    """A reload does not apply the aclfile. So an error in it is reported, but does not hold up new certificates."""
+    if new.aclfile is None:
+        return ()
+    try:
+        read_users(new)
+        if new.aclfile != current.aclfile:
+            return ()
+        in_file, in_force = (
+            {user.line() for user in users.values()} for users in (read_users(current), UsersInForce(current).users())
+        )
+    except ConfigError as error:
+        return (f"the next start would fail: {error}",)
+    except OSError as error:
+        return (f"{new.aclfile} cannot be compared with the users in force: {error.strerror}",)
+    differs = f"{new.aclfile} differs from the users in force; ACL LOAD applies it, and ACL SAVE overwrites it"
+    return () if in_file == in_force else (differs,)
 
 
 def compare(current: Config, new: Config) -> Verdict:

@@ -87,3 +87,13 @@ def test_seeds_and_servers_are_shown_as_in_the_file():
     changes = {"dyn_seeds": ["10.0.0.2:8101:b:dc:7"], "servers": ["10.0.0.3:6379:1"], "tokens": "7"}
     text = "".join(reload.compare(config.build(BASE), config.build({**BASE, **changes})).lines)
     assert "[10.0.0.2:8101:b:dc:7]" in text and "[10.0.0.3:6379:1]" in text
+
+
+def test_a_setting_that_the_environment_overrides_is_named(tmp_path, monkeypatch):
+    path = tmp_path / "node.yml"
+    path.write_text("dyn_o_mite:\n  listen: 127.0.0.1:8102\n  dyn_listen: 127.0.0.1:8101\n  timeout: 9000\n")
+    monkeypatch.setenv("DYNOMITE_MP_TIMEOUT", "7000")
+    options = StartOptions(str(path))
+    assert reload.read_again(options, read_config(options)).lines[1:] == (
+        "timeout: the node's environment overrides the value in the file",
+    )
