@@ -18,6 +18,8 @@ Attempts = Sequence[tuple[int, bytes]]
 """A request's changes of a deadline that left no write, in order. Each has the number of writes before it."""
 FUNCTIONS: Final = RESERVED + b"functions"
 """Stands for the function libraries, among dirty keys and in the writes that copy them."""
+ALL_KEYS: Final = RESERVED + b"*"
+"""Among dirty or changed keys: there are more, and only a full sync finds them."""
 MANY_COMMANDS: Final = 16_384
 """A process needs about one heartbeat interval for so many commands."""
 
@@ -206,6 +208,7 @@ class Datastore(Protocol):
         """Applies entries and stores the record, as one transaction. Writes that build on dirty keys are left out.
 
         `is_partial`: a full sync is under way, so any key may be missing or stale.
+        If the datastore refuses a write that names no key, such as a flush, ALL_KEYS is dirty.
         """
 
     def scan(self, cursor: int, count: int) -> Job[tuple[int, list[bytes]]]:

@@ -6,25 +6,26 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
     it existed, and can expire or be evicted EXISTS before the entry; if it is missing, the key is dirty
     hash fields can expire                   HPEXPIRETIME behind the entry; see field_deadlines
     a write has an expected reply            if the reply differs or is an error, the key is dirty
+    a flush or a swap has taken effect       if the datastore refuses it, ALL_KEYS is dirty, and a full sync follows
 """
 
 import re
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import ALL_KEYS, Job
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.steps import steps_of
-from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
+from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, KEYS, KIND, OVERWRITE, RELOAD, WRITES, Entry, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes, as_strings, as_writes
-from dynomite_mp.protocol.redis.replies import is_error
+from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
@@ -89,6 +90,9 @@ class Applier:
             writes += own if is_plain else ()
             for write in () if is_plain else own:
                 keys = write[KEYS]
+                if not keys and ALL_KEYS in rejected:
+                    found[ALL_KEYS] = min(found[ALL_KEYS], entry.seq)
+                    continue
                 is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
                 if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
                     replaced.update(key for key in keys if key in dirty)
@@ -117,9 +121,7 @@ def _note_rejection(
 ) -> None:
     for at, reply in replies.items():
         applied.refusal = trouble(reply).detail
-        if not writes[at][KEYS]:
-            raise trouble(reply) from None
-        for key in writes[at][KEYS]:
+        for key in writes[at][KEYS] or (ALL_KEYS,):
             rejected.setdefault(key, seqs[at])
 
 
@@ -149,6 +151,8 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     kind, _, keys, _, expected, _ = write
     if is_error(reply):
         applied.refusal = trouble(reply).detail
+        if not keys and emptied_by(write) and reply != error_line("few_databases"):
+            keys = (ALL_KEYS,)
     elif swapped := swapped_by(write):
         keys = tuple(in_others(applied.dirty, swapped))
         applied.partial = [name for key in applied.partial for name in in_others([key], swapped) or [key]]

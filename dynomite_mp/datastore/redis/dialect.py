@@ -62,6 +62,9 @@ NEEDED_COMMANDS: Final = (
     ("INFO", "server"), ("SELECT", 0), ("SCAN", 0, "COUNT", 1), ("GET", UNUSED_KEY), ("SET", UNUSED_KEY, "", "XX"),
     ("DEL", UNUSED_KEY), ("DUMP", UNUSED_KEY), ("RESTORE", UNUSED_KEY, 0, ""), ("PTTL", UNUSED_KEY),
     ("PEXPIREAT", UNUSED_KEY, 1), ("TYPE", UNUSED_KEY), ("EVAL", "return 1", 0), ("MULTI",), ("EXEC",),
+    ("WATCH", UNUSED_KEY), ("UNWATCH",), ("UNLINK", UNUSED_KEY), ("EXISTS", UNUSED_KEY), ("PERSIST", UNUSED_KEY),
+    ("STRLEN", UNUSED_KEY), ("DISCARD",),
+    ("MSET", UNUSED_KEY, "", UNUSED_KEY),  # the rights are checked before the pairs
 )  # fmt: skip
 """What replication sends besides the commands of clients, in forms that change nothing."""
 LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")

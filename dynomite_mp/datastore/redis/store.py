@@ -19,7 +19,7 @@ from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pi
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.steps import about_each, split_name
 from dynomite_mp.datastore.redis.swaps import emptied_by
-from dynomite_mp.datastore.redis.transactions import Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.transactions import EXEC, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
@@ -145,6 +145,8 @@ class RedisStore:
         sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
         questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL
         expiretime, largest, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
+        if is_error(trial.pop()):  # a refused DISCARD leaves the transaction open, and makes EXEC abort it
+            yield Exchange(EXEC, 1)
         self._is_on_disk = b"\ndisk_" in persistence
         self._has_exact_counts = b"\nkvrocks_version:" not in server  # its INFO gives the result of its last count
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)

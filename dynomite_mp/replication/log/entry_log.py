@@ -12,12 +12,12 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Final
 
+from dynomite_mp.datastore.interface import ALL_KEYS as ALL_KEYS
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     KEYS,
     KIND,
     REPLAY,
-    RESERVED,
     SEQ_BITS,
     SOURCE,
     START,
@@ -42,8 +42,6 @@ Terms = list[tuple[int, int]]
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
-ALL_KEYS: Final = RESERVED + b"*"
-"""Among dirty or changed keys: there are more, and only a full sync finds them."""
 KEYS_OF: Final = itemgetter(KEYS)
 
 

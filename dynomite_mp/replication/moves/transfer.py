@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Datastore, Job, owned_writes
+from dynomite_mp.datastore.interface import ALL_KEYS, Datastore, Job, owned_writes
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, KEYS, KIND, WRITES, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.moves import Pull, Pulled
@@ -96,6 +96,8 @@ class Transfer:
         self._connection = pulled.connection
         if entries := [entry for packed in pulled.entries if (entry := self._own_part(store, entry_of(packed)))]:
             applied = yield from store.apply(entries, self.dirty, record, self.is_scanning)
+            if ALL_KEYS in applied.dirty:
+                raise Interrupted(f"a flush cannot be applied: {applied.refusal}")
             self.dirty |= dict.fromkeys(applied.dirty)
         if pulled.writes:
             yield from self._put(store, record, pulled.writes, pull.is_portable)

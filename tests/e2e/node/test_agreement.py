@@ -1,16 +1,19 @@
 """Nodes compare what they must agree on, and check what their datastore must allow."""
 
+import contextlib
 import json
 import shutil
 import subprocess
 
 import pytest
 
+from dynomite_mp.datastore.redis.dialect import NEEDED_COMMANDS
 from dynomite_mp.workers.io.moves.worker_moves import read_stored
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import document, get
 from tests.kit.cluster import Cluster, is_in_sync
 from tests.kit.nodes import PEER_PORT, STORE_PORT, wait_for
+from tests.kit.tls import reload
 
 LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 WITH_OWN_DNS = """
@@ -125,10 +128,55 @@ def test_an_option_of_memcached_that_prevents_a_full_sync_is_named(nodes, option
 
 def test_commands_that_a_redis_forbids_are_named(nodes):
     with kit.server(None, "--rename-command", "DUMP", "") as store, kit.connect(store) as link:
-        link.call("ACL", "SETUSER", "default", "-restore")
+        link.call("ACL", "SETUSER", "default", "-restore", "-watch", "-unlink", "-exists", "-mset")
         node = nodes.start(servers=[f"{store.host}:{store.port}:1"])
-        node.logged("it refuses DUMP, RESTORE;", 30)
+        node.logged("it refuses DUMP, RESTORE, WATCH, UNLINK, EXISTS, MSET;", 30)
         assert link.call("DBSIZE") == 0
+
+
+def test_the_checked_commands_suffice_for_the_log_even_without_discard(nodes):
+    allowed = {"PING", *(words[0] for words in NEEDED_COMMANDS)} - {"DISCARD"}
+    options = "--user", "default", "on", "nopass", "~*", *(f"+{name}" for name in allowed)
+    made = nodes.cluster({"dc1": {"r1": 1, "r2": 1}}, peer_silence_ms=5000, **LEVELS)
+    with kit.server(None, *options) as first, kit.server(None, *options) as second:
+        for node, store in zip(made, (first, second), strict=True):
+            node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+        start(made)
+        wait_for(lambda: made[0].call("SET", "key", 1) == b"OK", 30, "a quorum write")
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_followers_whose_datastores_forbid_a_flush_are_synced(nodes, is_full):
+    made = nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, peer_silence_ms=5000, **LEVELS)
+    with contextlib.ExitStack() as stack:
+        links = {}
+        for node in made:
+            store = stack.enter_context(kit.server())
+            node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+            links[node] = stack.enter_context(kit.connect(store))
+        start(made)
+        Cluster(made).wait_leading()
+        leader = Cluster(made).leader_of(b"old")
+        client = stack.enter_context(leader.connect(60))
+        kit.run(client, [("SELECT", 1), ("SET", "kept", 1), ("SELECT", 0), ("SET", "old", 1)])
+        for node in set(made) - {leader}:
+            kit.run(links[node], [("ACL", "SETUSER", "default", "-flushdb")])
+            kit.run(links[node], [("CONFIG", "SET", "maxmemory", int(is_full))])
+        client.call("FLUSHDB")  # it can time out before the first sync ends
+        wait_for(lambda: client.call("SET", "new", 1) == b"OK", 60, "a quorum write")
+        wait_for(lambda: all(one.call("MGET", "old", "new") == [None, b"1"] for one in links.values()), 60, "syncs")
+        assert all(kit.run(one, [("SELECT", 1), ("GET", "kept")])[1] == b"1" for one in links.values())
+
+
+def test_reload_says_that_it_does_not_apply_the_aclfile(nodes, tmp_path):
+    default = "user default on nopass ~* &* +@all\n"
+    (path := tmp_path / "users.acl").write_text(default + "user former on >secret ~a* %R~b* +@all -@dangerous\n")
+    node = nodes.start(aclfile=path)
+    assert "ACL LOAD" not in node.command("reload", "--conf", str(node.conf_path), timeout_s=60).stdout
+    for text, said in (default, "ACL LOAD applies it"), ("usr\n", "the next start would fail"):
+        path.write_text(text)
+        reload(node)
+        node.logged(said, 30)
 
 
 def test_reload_says_which_settings_need_a_restart(node):

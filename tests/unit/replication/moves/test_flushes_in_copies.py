@@ -1,7 +1,11 @@
 """What a copy does with the writes that name no key."""
 
+from types import SimpleNamespace
+
+import msgpack
 import pytest
 
+from dynomite_mp.datastore.interface import ALL_KEYS
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import MODIFY, Entry
 from dynomite_mp.protocol.redis.databases import anchor
@@ -34,3 +38,15 @@ def test_a_swap_of_databases_that_stay_is_skipped():
 def test_a_write_that_may_change_any_copied_key_interrupts_the_copy(database, command):
     with pytest.raises(Interrupted):
         copied(database, command)
+
+
+def test_a_flush_that_the_datastore_refuses_interrupts_the_copy():
+    def apply(*_arguments):
+        yield from ()
+        return SimpleNamespace(dirty={ALL_KEYS: 2}, refusal="NOPERM")
+
+    transfer = Transfer("dc1/s", "s", (), lambda key: True, 1, is_limited=False)
+    entry = Entry(1, 2, 0, [(0, 0, 0, None, [(MODIFY, MOVING, (), FLUSH, b"", 0)], 0)])
+    pulled = SimpleNamespace(is_void=False, position=(1, 2), connection=1, entries=[msgpack.packb(entry)])
+    with pytest.raises(Interrupted, match="NOPERM"):
+        list(transfer.take(SimpleNamespace(apply=apply), b"", None, pulled))
