@@ -15,8 +15,8 @@ from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.evictions import add_flags
-from tests.e2e.log.stage import PATIENT, fault, is_error, leader_first, log_stage, stored, total, wait_role
-from tests.kit.cluster import contents, figures, is_normal, many
+from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total, wait_role
+from tests.kit.cluster import contents, figures, is_normal, many, roles
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.load.disk_store import Engines
 from tests.kit.nodes import Resp, wait_for
@@ -332,3 +332,28 @@ def test_eviction_events_are_on_from_the_start_and_while_a_client_sets_other_fla
         for words in [(flags, "Kx"), (flags, ""), ("hz", 10, flags, "Kg")] * 3:
             assert nodes[0].call("CONFIG", "SET", *words) == b"OK"
             assert all(set(b"Ee") <= set(stored(node, "CONFIG", "GET", flags)[1]) for node in nodes)
+
+
+def test_keys_that_a_new_leader_has_evicted_as_a_follower_go_everywhere():
+    with log_stage(**EVICTING, **PATIENT) as stage:
+        leader, *followers = leader_first(stage.cluster)
+        keys = [f"k{number}" for number in range(200)]
+        with at_level(leader, "DC_QUORUM") as client:
+            assert [client.call("SET", key, "x" * 5000, "EX", 900) for key in keys] == [b"OK"] * len(keys)
+        stage.cluster.wait_equal()
+        for node in followers:
+            limit = stored(node, "CONFIG", "GET", "maxmemory")[1]
+            used = int(stored(node, "INFO", "memory").split(b"used_memory:")[1].split()[0])
+            for lower in range(used, 0, -100_000):
+                stored(node, "CONFIG", "SET", "maxmemory", lower, "maxmemory-policy", "volatile-random")
+                if stored(node, "EXISTS", *keys) < 170:
+                    break
+            stored(node, "CONFIG", "SET", "maxmemory", limit)
+
+        def has_no_extra_key():
+            found = {"leader" in roles(node): set(stored(node, "KEYS", "k*")) for node in followers}
+            return len(found) == 2 and found[False] <= found[True]
+
+        stage.cluster.wait_leading()
+        with fault(stage, "kill-node", leader):
+            wait_for(has_no_extra_key, 60, "the follower's deletions")

@@ -3,6 +3,7 @@
     datastore --keyspace event `evicted`--> its node, if it leads the key --DYNO:UNIT evicted--> the log
 
 The leader probes each key again when it makes the entry. So a key that a client has written meanwhile stays.
+A follower keeps the names of its latest evictions, and logs them if it becomes the leader.
 
 Invariant: no eviction is logged while a replica may keep all keys, because that replica would delete the last copy.
 """
@@ -11,6 +12,7 @@ import asyncio
 import contextlib
 import itertools
 import logging
+from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -29,6 +31,8 @@ from dynomite_mp.workers.links.store_stream import replies_to
 log = logging.getLogger("dynomite_mp.io")
 
 KEYS_AT_ONCE: Final = 1000
+UNLOGGED_BYTES_MOST: Final = 8 << 20  # the other replicas have usually evicted older keys themselves
+NAME_BYTES: Final = 48  # of memory, beside its text
 GET_FLAGS: Final = request(b"CONFIG", b"GET", FLAGS)
 MISSED: Final = "the followers keep the keys that this node's datastore evicts: %s; %s"
 
@@ -65,6 +69,8 @@ class Evictions:
         self._store = store
         self._listener: asyncio.Task[None] | None = None
         self._problems: set[str] = set()
+        self._unlogged: dict[int, deque[bytes]] = {}  # by the group of their shard; none is empty
+        self._unlogged_bytes = 0
 
     def tick(self) -> None:
         if self._path.evicts or self._events.needs_evictions:
@@ -83,6 +89,7 @@ class Evictions:
         if self._listener is None or self._listener.done():
             self._listener = self._context.spawn(self._listen(store))
         await self._enable_events(store)
+        await self._log_unlogged()
 
     async def _enable_events(self, store: DatastoreAddress) -> None:
         """A client or a restart can change the flags at any time."""
@@ -107,16 +114,40 @@ class Evictions:
 
     async def _log(self, names: Sequence[bytes]) -> None:
         """Further events wait in the datastore meanwhile."""
-        if not self._path.may_log_evictions:
-            return
-        command_path, asked = self._context.command_path, []
-        led = sorted((command_path.group_of(name), name) for name in names if command_path.leads(name))
-        for _, group in itertools.groupby(led, lambda one: one[0]):
+        command_path, asked, led = self._context.command_path, [], []
+        may_log = self._path.may_log_evictions
+        for name in names:
+            if may_log and command_path.leads(name):
+                led.append((command_path.group_of(name), name))
+            else:
+                self._keep(name)
+        for _, group in itertools.groupby(sorted(led), lambda one: one[0]):
             keys = [name for _, name in group]
             pages = (keys[at : at + KEYS_AT_ONCE] for at in range(0, len(keys), KEYS_AT_ONCE))
             asked += [self._context.send(None, transactions.wrap(page, transactions.EVICTED)) for page in pages]
         for reply in filter(is_error, await asyncio.gather(*asked)):
             self._warn(reply[1:-2].decode(errors="replace"), "they stay until they are written or evicted there")
+
+    def _keep(self, name: bytes) -> None:
+        self._unlogged.setdefault(self._context.command_path.group_of(name), deque()).append(name)
+        self._unlogged_bytes += NAME_BYTES + len(name)
+        while self._unlogged_bytes > UNLOGGED_BYTES_MOST:
+            self._take(max(self._unlogged, key=lambda group: len(self._unlogged[group])))
+
+    def _take(self, group: int) -> list[bytes]:
+        """Remove the group's oldest names."""
+        kept = self._unlogged[group]
+        names = [kept.popleft() for _ in range(min(KEYS_AT_ONCE, len(kept)))]
+        self._unlogged_bytes -= NAME_BYTES * len(names) + sum(map(len, names))
+        if not kept:
+            del self._unlogged[group]
+        return names
+
+    async def _log_unlogged(self) -> None:
+        leads = self._context.command_path.leads
+        for group in list(self._unlogged):
+            while group in self._unlogged and self._path.may_log_evictions and leads(self._unlogged[group][0]):
+                await self._log(self._take(group))
 
     def _warn(self, problem: str, hint: str) -> None:
         if problem not in self._problems:
