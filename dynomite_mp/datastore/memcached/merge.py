@@ -6,8 +6,9 @@
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
     miss                   deletes the item, unless the leader's side has written it too
 
-An add of the leader's side also wins over an earlier deletion, expiry or stale mark. The deletion applies
-if earlier writes of its side have changed the added item, because their result must not survive it.
+An add of the leader's side also wins over an earlier deletion, expiry or stale mark. An earlier whole item
+replaces the added one, because it would have made the add fail. If the other side's item was deleted or had expired
+before the add, the add is replayed, which undoes the earlier whole items and increments.
 A change that finds no item asks for the sender's item, unless the leader's side has outdated that.
 Once a merged write has replaced the item, the writes that it has replaced conflict with no later one.
 
@@ -16,8 +17,21 @@ docs/memcached.md states the rules for users.
 
 from typing import Final
 
-from dynomite_mp.datastore.memcached.writes import MARKS, Words, addition, flags_in, is_miss
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECT, MODIFY, REPLAY, RESTATE, Write
+from dynomite_mp.datastore.memcached.writes import MARKS, Words, addition, deletion, flags_in, is_miss, stored_item
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    EXPECT,
+    EXPECTED,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    REPLAY,
+    RESTATE,
+    UNLESS_FLUSHED,
+    Write,
+)
+from dynomite_mp.protocol.memcache.items import put
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 NEVER: Final = -1
@@ -34,10 +48,14 @@ class ItemConflicts:
         self._is_written = self._is_added = self._is_deleted = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
         self._has_earlier_increment = False  # of the other side, on top of that item
+        self._add = b""  # the command of that item, while it is an add that may be replayed
+        self._sender_expires = False  # the other side's item ends before that add, so its increments do not count
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         kind, database, keys, command, increment, _ = write
+        if kind == RESTATE or (is_miss(write) and not is_merged):
+            self._add = b""
         if kind in (REPLAY, RESTATE, EXPECT) or is_miss(write):
             return
         words = words_in(command)
@@ -57,9 +75,33 @@ class ItemConflicts:
             # The item before an add has expired. So has any item that is older than its expiry time.
             self._replaced = max(self._replaced, self._expiry_set if self._is_added else timestamp)
             self._stored, self._is_stored, self._has_earlier_increment = timestamp, True, False
+            self._add = command if self._is_added else b""
+
+    def _precedes_add(self, timestamp: int) -> bool:
+        return bool(self._add) and self._replaced <= timestamp < self._stored
+
+    def _ends_before_add(self, timestamp: int, write: Write, words: Words) -> bool:
+        """Tell whether the write leaves the other side without an item at the time of this side's add."""
+        if is_miss(write):
+            return not self._is_added
+        if words[0] == b"mc:delete" or _expires_by(words, timestamp):
+            return True
+        # The other side may renew its item. If both sides have added it, the increments must then count.
+        is_whole = words[0] not in MARKS and not write[EXPECTED] and write[KIND] != CREATE
+        return (is_whole or self._sender_expires or not self._is_added) and _expires_by(words, self._stored)
+
+    def _restore_add(self, timestamp: int, database: int, keys: tuple[bytes, ...]) -> list[Write]:
+        """Return the writes that undo what earlier writes of the other side have done to the added item."""
+        if self._is_added and not self._has_earlier_increment:
+            return []
+        removal, command = (OVERWRITE, database, keys, deletion(keys[0]), b"", 0), self._add
+        is_renewed = any(_changes_expiry(words_in(change[COMMAND])) for _, change in self._changes)
+        if is_renewed and (item := stored_item(words_in(command))):  # its first expiry time may have passed
+            command = put(keys[0], item._replace(expiry=0))
+        self.outdate(timestamp, removal)
+        return [removal, (REPLAY, database, keys, command, UNLESS_FLUSHED, 0), *(one for _, one in self._changes)]
 
     def _loses_to_add(self, timestamp: int, name: bytes) -> bool:
-        """An earlier whole item does not lose, because it would have made the add fail."""
         may_lose = name in MARKS or (name == b"mc:delete" and not self._has_earlier_increment)
         return self._is_added and timestamp < self._stored and may_lose
 
@@ -69,6 +111,11 @@ class ItemConflicts:
 
     def outdate(self, timestamp: int, write: Write) -> None:
         _, _, _, command, increment, _ = write
+        if timestamp >= self._stored:
+            self._add = b""
+        elif self._precedes_add(timestamp) and words_in(command)[0] == b"mc:delete":  # the add is replayed after it
+            self._is_added = self._is_stored = self._is_written = True
+            self._has_earlier_increment = False
         if not self._is_written or timestamp < self._replaced or is_miss(write):
             return
         name = words_in(command)[0]
@@ -103,15 +150,20 @@ class ItemConflicts:
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         kind, database, keys, command, increment, _ = write
-        if kind == EXPECT or (is_miss(write) and self._is_written):
+        if kind in (EXPECT, REPLAY, RESTATE) or self._replaced > timestamp:
             return []
-        if kind in (REPLAY, RESTATE) or self._replaced > timestamp:
+        words = words_in(command)
+        name = words[0]
+        if self._precedes_add(timestamp):
+            self._sender_expires &= kind != CREATE
+            if self._ends_before_add(timestamp, write, words):
+                self._sender_expires = True
+                return self._restore_add(timestamp, database, keys)
+        if is_miss(write) and self._is_written:
             return []
         if kind == CREATE and self._is_added:  # the leader's item may have expired
             added = addition(command) if timestamp > self._last else None
             return [(CREATE, database, keys, added, b"", 0)] if added else []
-        words = words_in(command)
-        name = words[0]
         if self._loses_to_add(timestamp, name):
             return []
         if name in MARKS:
@@ -124,6 +176,15 @@ class ItemConflicts:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             return [] if self._is_deleted else [repeated]
         return [write, *(change for when, change in self._changes if when > timestamp)]
+
+
+def _expires_by(words: Words, timestamp: int) -> bool:
+    """Tell whether the command gives its item an expiry time that has passed at the timestamp."""
+    if words[0] in (b"mc:set", b"mc:touch"):
+        expiry = [word for word in words[2].split(b" ") if word][3 if words[0] == b"mc:set" else 2].strip()
+    else:
+        expiry = next((flag[1:] for flag in flags_in(words) if flag.startswith(b"T")), b"")
+    return expiry.removeprefix(b"-").isdigit() and 0 != int(expiry) * 1_000_000 <= timestamp
 
 
 def _changes_expiry(words: Words) -> bool:

@@ -20,6 +20,7 @@ from dynomite_mp.protocol.log.entries import (
     DATABASE,
     DEADLINE,
     EXPECT,
+    EXPECTED,
     KEYS,
     KIND,
     MODIFY,
@@ -33,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
     RESTATE,
     SOURCE,
     TIMESTAMP,
+    UNLESS_FLUSHED,
     WRITES,
     Entry,
     Operation,
@@ -137,7 +139,7 @@ class Merge:
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._merged: set[bytes] = set()
-        self._emptied: set[int] = set()  # the databases that were flushed or swapped
+        self._emptied: dict[int, int] = {}  # by database, the timestamp of its last flush or swap
         self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
@@ -172,7 +174,7 @@ class Merge:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 if write[COMMAND] and not write[KEYS]:
-                    self._emptied.update(self._copy.datastore.emptied_by(write))
+                    self._emptied |= dict.fromkeys(self._copy.datastore.emptied_by(write), timestamp)
                 for key in write[KEYS] if write[KIND] < PUBLISHED else ():
                     is_merged = source == self._source
                     if is_merged and not self._since:
@@ -264,7 +266,12 @@ class Merge:
                 writes += [*merged[:1], *repeated, *merged[1:]]
                 if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
-        return writes, wanted
+        return [write for write in writes if write[EXPECTED] != UNLESS_FLUSHED or not self._is_flushed(write)], wanted
+
+    def _is_flushed(self, write: Write) -> bool:
+        """Whether the leader's side has flushed the key after its last write of it."""
+        timestamp = self._emptied.get(write[DATABASE])
+        return timestamp is not None and self._conflicts_of(write[KEYS][0]).merge_value(timestamp + 1)
 
     def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
         """The other side has repeated these later writes on top of a late overwrite. Return those that the merge rules

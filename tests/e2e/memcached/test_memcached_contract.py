@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.kit.cluster import rest, roles, running_cluster
+from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.memcached_commands import store_of
@@ -167,18 +167,17 @@ def test_a_write_that_finds_no_item_deletes_it_in_the_datacenter_that_has_just_s
             wait_for(lambda: at_store(storing, b"mg k") == b"EN\r\n", 20, "the deletion in dc2")
 
 
-@pytest.mark.parametrize(
-    "layout",
-    [{"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}],
-    ids=["racks", "datacenters"],
-)
-def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
+EVICT = b""
+
+
+def merge_cases(flushes):
     def store(name, value):
         return b"%b K 0 0 1\r\n%d" % (name, value)
 
-    evict, delete, incr = b"", b"delete K", b"incr K 1"
+    evict, delete, incr = EVICT, b"delete K", b"incr K 1"
     expire, touch = b"touch K -1", b"touch K 900"
     both_add = [(0, evict), (1, evict), (0, store(b"add", 2))]
+    replace, add = (1, store(b"replace", 2)), [(0, evict), (0, store(b"add", 5))]
     cases = {  # the side and the command of each step, and the value after the merge
         b"again": ([(0, delete), (0, store(b"add", 2)), (1, delete), (1, store(b"add", 3))], (b"3",)),
         b"both": ([(1, delete), (1, store(b"add", 2)), (0, evict), (0, store(b"add", 3))], (b"2", b"3")),
@@ -189,7 +188,7 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
         b"counted": ([(0, delete), (1, store(b"replace", 2)), (1, incr)], (b"3",)),
         b"missed": ([(0, incr), (1, store(b"replace", 5)), (1, evict), (1, incr)], (None,)),
         b"replaced": ([(1, evict), (1, store(b"add", 2)), (0, store(b"replace", 3))], (b"3",)),
-        b"outdated": ([(1, store(b"replace", 5)), (1, evict), (1, incr), (0, evict), (0, store(b"add", 3))], (None,)),
+        b"outdated": ([(1, store(b"replace", 5)), (1, evict), (1, incr), (0, evict), (0, store(b"add", 3))], (b"3",)),
         b"recached": ([(1, expire), (0, b"mg K R9000")], (None,)),
         b"leased": ([(1, store(b"replace", 2)), (1, expire), (0, evict), (0, b"mg K N900")], (None,)),
         b"counted_too_late": ([(0, expire), (1, incr)], (None,)),
@@ -197,8 +196,31 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
         b"old_value_counted": ([(0, store(b"replace", 5)), (0, evict), (1, incr)], (None, b"6")),
         b"added_after_expiry": ([(1, store(b"replace", 2)), (0, expire), (0, store(b"add", 3))], (b"3",)),
         b"first_add_expired": ([*both_add, (0, expire), (1, store(b"add", 3))], (b"3",)),
-        b"reset": ([(1, incr), (1, delete), (0, evict), (0, store(b"add", 5))], (None, b"5")),
+        b"reset": ([(1, incr), (1, delete), *add], (b"5",)),
+        b"reset_by_expiry": ([(1, incr), (1, expire), *add], (b"5",)),
+        b"stored_first": ([replace, *add], (b"2",)),
+        b"stored_and_deleted": ([replace, (1, delete), *add], (b"5",)),
+        b"stored_and_expired": ([replace, (1, expire), *add], (b"5",)),
+        b"stored_as_expired": ([(1, b"replace K 0 -1 1\r\n2"), *add], (b"5",)),
+        b"stored_again": ([replace, (1, delete), (1, b"ms K 1 k\r\n3"), *add], (b"3",)),
+        b"add_counted": ([replace, (1, delete), *add, (0, incr)], (b"6",)),
+        b"add_missed": ([replace, (1, delete), *add, (0, evict), (0, incr)], (None,)),
     }
+    if flushes:
+        cases = {
+            b"flushed": ([replace, (1, delete), *add, (0, b"flush_all")], (None,)),
+            b"added_after_flush": ([replace, (1, delete), *add], (b"5",)),
+        }
+    return cases
+
+
+@pytest.mark.parametrize(
+    ("layout", "flushes"),
+    [(LAYOUTS["1x3"], False), ({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, False), (LAYOUTS["1x3"], True)],
+    ids=["racks", "datacenters", "flush"],
+)
+def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout, flushes):
+    cases = merge_cases(flushes)
     with running_cluster(layout, data_store="memcache", peer_silence_ms=2000, timeout=30_000) as cluster:
         cluster.wait_leading()
         leader = cluster.leader_of(b"k", datacenter="dc1")
@@ -218,7 +240,7 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout):
             wait_for(lambda: {"isolated", "leader"} & set(roles(sides[1])), 30, "a leader on each side")
             for key, (steps, _) in cases.items():
                 for side, command in steps:
-                    if command == evict:
+                    if command == EVICT:
                         at_store(sides[side], b"delete " + key)
                     else:
                         (one, other)[side].call(command.replace(b"K", key))

@@ -1,0 +1,40 @@
+"""Merges of an add with items that had expired before it. Timestamps are in microseconds."""
+
+from dynomite_mp.datastore.memcached.merge import ItemConflicts
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, MODIFY, OVERWRITE
+from dynomite_mp.protocol.memcache.items import Item, put
+from dynomite_mp.protocol.redis.requests import request
+
+ADDED_S = 1_800_000_000
+ADDED = ADDED_S * 1_000_000
+EARLIER = ADDED - 60_000_000
+INCREMENT = request(b"mc:incr", b"k", b"incr k 1\r\n")
+
+
+def write(kind, command, increment=b""):
+    return kind, 0, (b"k",), command, increment, 0
+
+
+def item(expiry):
+    return put(b"k", Item(b"1", 0, expiry))
+
+
+def touch(expiry):
+    return write(MODIFY, request(b"mc:touch", b"k", b"touch k %d\r\n" % expiry))
+
+
+def test_an_expired_item_and_its_increments_leave_a_later_add_alone():
+    rules = ItemConflicts()
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    stored = request(b"mc:set", b"k", b"set k 0 %d 1\r\n" % (ADDED_S - 1), b"1\r\n")
+    assert rules.merge(EARLIER, write(OVERWRITE, stored), 0, 0) == []
+    assert rules.merge(EARLIER + 1, write(MODIFY, item(ADDED_S - 1), INCREMENT), 0, 0) == []
+
+
+def test_a_replayed_add_lives_until_its_renewal_is_replayed():
+    rules, renewal = ItemConflicts(), touch(ADDED_S + 900)
+    rules.note(ADDED, write(CREATE, item(ADDED_S + 1)), False)
+    rules.note(ADDED + 1, renewal, False)
+    rules.note(EARLIER, write(OVERWRITE, item(0)), True)
+    merged = rules.merge(EARLIER + 1, touch(ADDED_S - 1), 0, 0)
+    assert [one[COMMAND] for one in merged] == [put(b"k", None), item(0), renewal[COMMAND]]
