@@ -5,7 +5,7 @@ library. Invariant: a library of the cluster is deleted only to be replaced by o
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from dynomite_mp.backup.connection import is_error
@@ -14,20 +14,27 @@ from dynomite_mp.errors import BackupError
 # Only the server can tell which functions a library registers. This runs the library's code with a `redis` that
 # collects their names. It then fails on purpose with an error that quotes them, so nothing is loaded.
 PROBE: Final = b"""#!lua name=dynomite_mp_probe
-local real, names = redis, ''
+local real, count, names = redis, 0, ''
 local redis = {
-  register_function = function(name, callback) names = names .. ' ' .. (callback and name or name.function_name) end,
+  register_function = function(name, callback)
+    count, names = count + 1, names .. ' ' .. (callback and name or name.function_name)
+  end,
   log = function() end, LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REDIS_VERSION = real.REDIS_VERSION, REDIS_VERSION_NUM = real.REDIS_VERSION_NUM,
+  REDIS_VERSION = real.REDIS_VERSION, REDIS_VERSION_NUM = real.REDIS_VERSION_NUM, %b
 }
 local server = redis
 local function library(...)
 %b
 end
 library()
-return real['functions:' .. names .. ';']
+return real['functions:' .. count .. names .. ';']
 """
-PROBED: Final = re.compile(r"'functions:([^;]*);")
+# Redis raises an error when one of these is read.
+VALKEY_CONSTANTS: Final = (
+    b"SERVER_NAME = real.SERVER_NAME, VALKEY_VERSION = real.VALKEY_VERSION,"
+    b" VALKEY_VERSION_NUM = real.VALKEY_VERSION_NUM"
+)
+PROBED: Final = re.compile(r"'functions:(\d+)(.*);'")
 FUNCTION_NAMES: Final = re.compile(r"( \w+)+", re.ASCII)
 # This runs the code with the server's own API, which differs between Redis and Valkey. It fails on purpose too.
 TRIAL: Final = b"%b\nlocal function library(...) %b\nend library() dynomite_mp_passed()"
@@ -48,27 +55,49 @@ def check(call: Call, codes: Sequence[bytes]) -> None:
     """Raise BackupError if the cluster would refuse one of these libraries. Change nothing."""
     listed, replaced = call("FUNCTION", "LIST"), set(map(library_name, codes))
     owners = {
-        _fields(function)[b"name"].decode().lower(): library[b"library_name"].decode()
+        _fields(function)[b"name"].decode().lower(): library[b"library_name"]
         for library in map(_fields, () if is_error(listed) else listed)
-        if library[b"library_name"] not in replaced
         for function in library[b"functions"]
     }
+    wanted: dict[bytes, list[str]] = {}
     for code in codes:
         name = library_name(code)[:100].decode(errors="replace")
         head, _, body = code.partition(b"\n")
         error = str(call("FUNCTION", "LOAD", TRIAL % (NAME.sub(rb"\1dynomite_mp_probe", head), body)))
         if REFUSED.search(error) and "global variable 'dynomite_mp_passed'" not in error:
             raise BackupError(f"the cluster refuses the function library {name}: {error[:200]}", WITHOUT_LIBRARIES)
-        probed = PROBED.search(str(call("FUNCTION", "LOAD", PROBE % body)))
-        functions = probed[1].split() if probed else []
-        if probed and not (FUNCTION_NAMES.fullmatch(probed[1]) and len(set(functions)) == len(functions)):
-            raise BackupError(f"the library {name} has no function, or an invalid or repeated name", WITHOUT_LIBRARIES)
+        wanted[library_name(code)] = functions = _functions(call, name, body)
         for function in functions:
-            if owner := owners.get(function.lower()):
+            if (owner := owners.get(function.lower())) and owner not in replaced:
                 raise BackupError(
-                    f"the function {function} of the library {name} is in the cluster's library {owner}",
-                    f"run FUNCTION DELETE {owner} first; or {WITHOUT_LIBRARIES}",
+                    f"the function {function} of the library {name} is in the cluster's library {owner.decode()}",
+                    f"run FUNCTION DELETE {owner.decode()} first; or {WITHOUT_LIBRARIES}",
                 )
+    if _needs_deletion(wanted, owners) and "NOPERM" in (error := str(call("FUNCTION", "DELETE", "no library"))):
+        raise BackupError(
+            f"libraries that have exchanged functions must be deleted before they are loaded: {error}",
+            f"allow FUNCTION DELETE; or {WITHOUT_LIBRARIES}",
+        )
+
+
+def _functions(call: Call, name: str, body: bytes) -> list[str]:
+    """Return the names that a library registers, or none if the probe cannot tell."""
+    for constants in (VALKEY_CONSTANTS, b""):
+        if probed := PROBED.search(str(call("FUNCTION", "LOAD", PROBE % (constants, body)))):
+            functions = probed[2].split(" ")[1:]
+            if FUNCTION_NAMES.fullmatch(probed[2]) and len(set(functions)) == len(functions) == int(probed[1]):
+                return functions
+            raise BackupError(f"the library {name} has no function, or an invalid or repeated name", WITHOUT_LIBRARIES)
+    return []
+
+
+def _needs_deletion(wanted: Mapping[bytes, list[str]], owners: Mapping[str, bytes]) -> bool:
+    """Whether a library would still clash after the two passes of `load`, if no library could be deleted."""
+    loaded: set[bytes] = set()
+    for name, functions in 2 * list(wanted.items()):
+        if {owners.get(function.lower(), name) for function in functions} <= loaded | {name}:
+            loaded.add(name)
+    return len(loaded) < len(wanted)
 
 
 def load(call: Call, codes: Sequence[bytes]) -> dict[bytes, str]:

@@ -145,12 +145,24 @@ def test_libraries_that_have_exchanged_functions_are_restored(node, tmp_path):
     assert [node.call("FCALL", name, 0) for name in ("f_a", "f_b")] == [b"one", b"two"]
 
 
+def test_only_an_exchange_of_functions_needs_the_right_to_delete_libraries():
+    with kit.server(managed.bundled_binary()) as store, kit.connect(store) as link:
+        link.call("FUNCTION", "LOAD", library("one", "a")), link.call("FUNCTION", "LOAD", library("two", "b"))
+        link.call("ACL", "SETUSER", "default", "-function|delete")
+        with pytest.raises(BackupError, match="FUNCTION DELETE"):
+            libraries.check(link.call, [library("one", "b").encode(), library("two", "a").encode()])
+        moved = [library("one", "b").encode(), library("two", "c").encode()]
+        libraries.check(link.call, moved)
+        assert not libraries.load(link.call, moved)
+
+
 @pytest.mark.parametrize("binary", kit.servers())
 def test_the_check_refuses_the_same_libraries_as_the_server(binary):
     good = library("one", "a")
     edits = [
         ("", ""), ("redis.", "server."), ("redis.", "rdis."), ("redis.", "-- "), ("#!", ""), ("lua", "js"),
         ("=one", "=o-ne"), ("=one", '="one"'), (" name=one", ""), ("f_", "f-"), ("end)", "end"), ("end)", "end) -- x"),
+        ("f_", "f "), ("f_", "f;"), ("redis.", "if not redis.VALKEY_VERSION then return end redis."),
     ]  # fmt: skip
     with kit.server(binary) as store, kit.connect(store) as link:
         for code in (good.replace(*edit).encode() for edit in edits):
