@@ -63,8 +63,7 @@ NEEDED_COMMANDS: Final = (
     ("DEL", UNUSED_KEY), ("DUMP", UNUSED_KEY), ("RESTORE", UNUSED_KEY, 0, ""), ("PTTL", UNUSED_KEY),
     ("PEXPIREAT", UNUSED_KEY, 1), ("TYPE", UNUSED_KEY), ("EVAL", "return 1", 0), ("MULTI",), ("EXEC",),
     ("WATCH", UNUSED_KEY), ("UNWATCH",), ("UNLINK", UNUSED_KEY), ("EXISTS", UNUSED_KEY), ("PERSIST", UNUSED_KEY),
-    ("STRLEN", UNUSED_KEY), ("DISCARD",),
-    ("MSET", UNUSED_KEY, "", UNUSED_KEY),  # the rights are checked before the pairs
+    ("DISCARD",),
 )  # fmt: skip
 """What replication sends besides the commands of clients, in forms that change nothing."""
 LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")

@@ -47,6 +47,9 @@ TOO_LARGE: Final = (
 )
 UNREADABLE: Final = b"ERR the leader cannot read it: %b"
 ROOM_SHARE: Final = 0.95
+PAGE_TRIAL: Final = request(b"MSET", RESERVED, b""), request(b"APPEND", RESERVED, b""), request(b"STRLEN", RESERVED)
+"""The optional commands that store a page. They are queued in TRIAL's transaction, and never executed."""
+FORBIDDEN: Final = b"-NOPERM", b"-ERR unknown command"
 
 
 class RedisStore:
@@ -62,7 +65,7 @@ class RedisStore:
         self._rights = Rights(options.secret, options.user, options.password)
         self._applier = Applier(self._transactions, self._rights)
         self.apply, self.link = self._applier.apply, self._transactions.link
-        self._has_expiretime = self._creates_consumers = self._has_exact_counts = True
+        self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
         self._is_near_limit = self._is_on_disk = self._can_evict = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
 
@@ -143,14 +146,15 @@ class RedisStore:
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
         sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
-        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL
+        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL[:-1], *PAGE_TRIAL, TRIAL[-1]
         expiretime, largest, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
         if is_error(trial.pop()):  # a refused DISCARD leaves the transaction open, and makes EXEC abort it
             yield Exchange(EXEC, 1)
         self._is_on_disk = b"\ndisk_" in persistence
         self._has_exact_counts = b"\nkvrocks_version:" not in server  # its INFO gives the result of its last count
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
-        self._transactions.may_journal = not any(map(is_error, trial))
+        self._transactions.may_journal = not any(map(is_error, trial[: -len(PAGE_TRIAL)]))
+        self._has_page_commands = not any(reply.startswith(FORBIDDEN) for reply in trial[-len(PAGE_TRIAL) :])
         self._note_largest(largest)
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
@@ -307,6 +311,8 @@ class RedisStore:
         """Reads the strings of database 0 with MGET, because DUMP would compress and checksum each of them. Those
         without a deadline become MSETs, so that neither side takes a step of Python for each."""
         left, pieces = list(keys), Pieces(self.pause)
+        if not self._has_page_commands:  # the receiver's user usually has the same rights
+            return (yield from self._measured_dumps(left, is_portable, now_ms, None))
         if not left or is_portable or not self._has_expiretime or NAME_MARK in b"".join(left):
             return (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
         groups = [left[at : at + MSET_KEYS] for at in range(0, len(left), MSET_KEYS)]
@@ -327,7 +333,9 @@ class RedisStore:
             left += [names[at] for at, value in others if value is None]
         return writes + (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
 
-    def _measured_dumps(self, keys: list[bytes], is_portable: bool, now_ms: int, pieces: Pieces) -> Job[list[Write]]:
+    def _measured_dumps(
+        self, keys: list[bytes], is_portable: bool, now_ms: int, pieces: Pieces | None
+    ) -> Job[list[Write]]:
         """Every key is measured, because a sample would miss the one value whose DUMP takes seconds. The disk store
         is not asked, because it would have to load each value into its workbench."""
         self.reading_bytes = 0 if self._is_on_disk else sum((yield from self._sizes(keys)))

@@ -149,6 +149,16 @@ def copy(replica, tmp_path):
     return made
 
 
+@pytest.mark.parametrize("forbidden", ["mset", "append", "strlen"])
+def test_a_page_has_no_optional_command_that_the_user_lacks(replica, copy, forbidden):
+    replica.other.call("SET", "small", "v")
+    replica.other.call("SETRANGE", "large", store.PIECE_BYTES, "v")
+    replica.other.call("ACL", "SETUSER", "default", f"-{forbidden}")
+    replica.run(replica.store.open())
+    for key in b"small", b"large":
+        assert not replica.run(copy.put(replica.run(replica.store.page_values([key], False, 0)), {}, [key]))
+
+
 def test_a_full_datastore_restores_a_value_that_arrives_in_pieces(replica, copy, pieces):
     replica.other.call("CONFIG", "SET", "maxmemory", 1)
     assert not replica.run(copy.put(pieces, {}, [b"list"]))
