@@ -250,3 +250,24 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout, fl
         wait_for(lambda: values(b"last") == {b"1"}, 30, "the merge")
         for key, (_, allowed) in cases.items():
             wait_for(lambda key=key, allowed=allowed: values(key) in [{one} for one in allowed], 20, key.decode())
+
+
+def test_a_merge_between_datacenters_replays_no_add_that_was_evicted_and_flushed():
+    layout = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
+    with running_cluster(layout, data_store="memcache", peer_silence_ms=5000, timeout=30_000) as cluster:
+        flushing, remote = cluster.nodes
+        with Text(flushing.host) as one, Text(remote.host) as other:
+            store_everywhere(cluster, one, b"k")
+            for node, peer in itertools.permutations(cluster.nodes):
+                rest(node, f"/peer/down/{peer.host}")
+            assert other.call(b"replace k 0 0 1\r\n2") == b"STORED\r\n"
+            assert other.call(b"delete k") == b"DELETED\r\n"
+            at_store(flushing, b"delete k")
+            one.call(b"add k 0 0 1\r\n3")
+            at_store(flushing, b"delete k")
+            assert one.call(b"flush_all") == b"OK\r\n"
+            assert other.call(b"add last 0 0 1\r\n1") == b"STORED\r\n"
+        for node, peer in itertools.permutations(cluster.nodes):
+            rest(node, f"/peer/up/{peer.host}")
+        wait_for(lambda: at_store(flushing, b"mg last") == b"HD\r\n", 30, "the merge")
+        assert at_store(flushing, b"mg k") == b"EN\r\n"
