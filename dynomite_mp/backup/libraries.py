@@ -54,6 +54,9 @@ def library_name(code: bytes) -> bytes:
 def check(call: Call, codes: Sequence[bytes]) -> None:
     """Raise BackupError if the cluster would refuse one of these libraries. Change nothing."""
     listed, replaced = call("FUNCTION", "LIST"), set(map(library_name, codes))
+    if codes and is_error(listed) and "NOPERM" in str(listed):
+        problem = f"the cluster's functions cannot be checked for equal names: {listed}"
+        raise BackupError(problem, f"allow FUNCTION LIST; or {WITHOUT_LIBRARIES}")
     owners = {
         _fields(function)[b"name"].decode().lower(): library[b"library_name"]
         for library in map(_fields, () if is_error(listed) else listed)

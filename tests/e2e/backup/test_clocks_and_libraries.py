@@ -154,6 +154,10 @@ def test_only_an_exchange_of_functions_needs_the_right_to_delete_libraries():
         moved = [library("one", "b").encode(), library("two", "c").encode()]
         libraries.check(link.call, moved)
         assert not libraries.load(link.call, moved)
+        link.call("ACL", "SETUSER", "default", "-function|list")
+        libraries.check(link.call, [])
+        with pytest.raises(BackupError, match="FUNCTION LIST"):
+            libraries.check(link.call, moved)
 
 
 @pytest.mark.parametrize("binary", kit.servers())
