@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.dialect import DIALECTS, Dialect
 from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
@@ -108,7 +109,8 @@ class Evictions:
         try:
             async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
                 events = ((EVENT.fullmatch(one[2]), one[3]) for one in said if one[0] == b"pmessage")
-                await self._log([named(int(channel[2]), key) for channel, key in events if channel])
+                names = (named(int(channel[2]), key) for channel, key in events if channel)
+                await self._log([name for name in names if not name.startswith(RESERVED)])  # a position has no leader
         except (OSError, DatastoreUnreachable) as problem:
             self._warn(str(problem), "trying again")
 
@@ -144,10 +146,14 @@ class Evictions:
         return names
 
     async def _log_unlogged(self) -> None:
-        leads = self._context.command_path.leads
         for group in list(self._unlogged):
-            while group in self._unlogged and self._path.may_log_evictions and leads(self._unlogged[group][0]):
+            while group in self._unlogged and self._is_due(group):
                 await self._log(self._take(group))
+
+    def _is_due(self, group: int) -> bool:
+        """The oldest name stands for its group, unless a change of the topology has moved it to another one."""
+        command_path, oldest = self._context.command_path, self._unlogged[group][0]
+        return command_path.group_of(oldest) != group or (self._path.may_log_evictions and command_path.leads(oldest))
 
     def _warn(self, problem: str, hint: str) -> None:
         if problem not in self._problems:
