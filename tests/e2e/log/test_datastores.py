@@ -322,13 +322,14 @@ async def test_eviction_events_are_added_to_the_flags_that_a_client_has_just_set
         assert set(client.call("CONFIG", "GET", "notify-keyspace-events")[1]) == set(b"KxEe")
 
 
-def test_eviction_events_are_on_from_the_start_and_while_a_client_sets_other_flags():
+def test_eviction_events_are_on_after_a_restart_and_while_a_client_sets_other_flags():
     flags = "notify-keyspace-events"
     with log_stage(admin_commands="true", io_workers=2, **EVICTING, **PATIENT) as stage:
         nodes = stage.cluster.nodes
         nodes[0].restart()
         wait_for(lambda: type(nodes[0].call("INCR", "k")) is int and stored(nodes[0], "GET", "k"), 30, "a first write")
-        assert all(stored(node, "CONFIG", "GET", flags)[1] for node in nodes)
+        # The node sets the flags on a connection of its own, so a write can come first.
+        wait_for(lambda: all(stored(node, "CONFIG", "GET", flags)[1] for node in nodes), 30, "the flags")
         for words in [(flags, "Kx"), (flags, ""), ("hz", 10, flags, "Kg")] * 3:
             assert nodes[0].call("CONFIG", "SET", *words) == b"OK"
             assert all(set(b"Ee") <= set(stored(node, "CONFIG", "GET", flags)[1]) for node in nodes)

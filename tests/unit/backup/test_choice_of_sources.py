@@ -61,7 +61,7 @@ def test_a_small_rack_that_has_evicted_keys_is_no_source():
 
 
 @pytest.mark.parametrize(("stale", "listed"), [((), "r0"), (("r0",), "r1"), (("r0", "r1"), "r0")])
-def test_the_keys_of_memcached_are_listed_at_alisted_rack(stale, listed):
+def test_the_keys_of_memcached_are_listed_at_a_current_rack(stale, listed):
     members = [member("r0", 0), member("r1", 0), member("r1", 9)]
     cluster = SimpleNamespace(neighbours=lambda: members, doubt=lambda one: "it lags" * (one.rack in stale))
     rack = MemcachedTarget.listed_rack(SimpleNamespace(cluster=cluster, _member=members[0]))
