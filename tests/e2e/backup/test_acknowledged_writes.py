@@ -64,7 +64,7 @@ def test_another_datacenter_without_a_quorum_is_named_and_prevents_no_backup(tmp
         cluster.wait_leading()
         healthy, survivor, dead = cluster.nodes
         assert healthy.call("INCR", "key") == 1
-        dead.kill()
+        dead.stop()  # the workers of a killed supervisor could still acknowledge the next write
         wait_for(lambda: survivor.call("SET", "remote", 1) == b"OK", 30, "a write at DC_ONE")
         result, note = backed_up(tmp_path, *at(healthy)), "the datacenter dc2 has no leader"
         assert result["keys"] == 1 and not result["is_stale"] and note in str(result["notes"])
