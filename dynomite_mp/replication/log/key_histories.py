@@ -45,7 +45,7 @@ class KeyHistories:
                     self._empty(part, is_later=is_later)
                     continue
                 key = part[KEYS][0]
-                is_newer = key in self._read_us and (not is_blind or when >= self._read_us[key])
+                is_newer = key in self._read_us and (not is_blind or (not is_own and when >= self._read_us[key]))
                 if (is_newer and part[KIND] != EXPECT) or 0 < part[DEADLINE] <= self._until_ms:
                     self._changed.add(key)
                 # Only another late overwrite can precede a copy.

@@ -16,6 +16,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Scan
+from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.late_writes import NO_KEYS, LaterWrites, Transaction
 from dynomite_mp.replication.log.overwrites import Acknowledgement
 from tests.sim.log.datacenters import remote_differences, settle_all
@@ -406,3 +407,13 @@ def test_a_late_set_has_the_result_of_a_timely_one(seed, remote):
         assert is_renewed or results[0] == results[1], (old, expiry, history)
     settle_all(world)
     assert (remote_differences if remote else differences)(world) == []
+
+
+def test_an_earlier_set_of_the_same_outbox_is_no_change_of_an_operand():
+    """Its timestamp is an upper bound, so it can exceed that of the BITOP."""
+    datastore = replica_of(leader_first(started())[0]).copy.datastore
+    target, operand = ((OVERWRITE, 0, (key,), request("SET", key, 4), b"", 0) for key in (b"k", b"o"))
+    histories = KeyHistories(datastore, [target], Acknowledgement(1, 0, 10, 30), True, 0)
+    histories.add(2, 20, None, [(MODIFY, 0, (b"k", b"k", b"o"), request("BITOP", "OR", "k", "k", "o"), b"", 0)])
+    histories.add(1, 25, b"", [operand])
+    assert histories.merged(set(), 0)[:1] == [target]
