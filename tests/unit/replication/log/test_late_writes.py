@@ -35,6 +35,15 @@ CASES = {
 }
 
 
+def send_all(machine, calls, keys, is_transaction):
+    if is_transaction:
+        wrapped = transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in calls])
+        machine.ask(wrapped, keys, True, AT_MAJORITY, Asker(id))
+    else:
+        for words in calls:
+            send(machine, words, "DC_ONE", lambda *_: None)
+
+
 def overtake(world, old, commands):
     leader, first, second = leader_first(world)[:3]
     if old:
@@ -308,12 +317,7 @@ def test_an_expiry_is_repeated_if_it_ran_with_a_large_write(is_transaction):
     world = started()
     leader, _, second, deliver = overtake(world, None, [])
     calls, keys = [(b"PEXPIRE", b"k", b"100000"), (b"APPEND", b"large", b"x" * 100_000)], [b"k", b"large"]
-    if is_transaction:
-        wrapped = transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in calls])
-        second.ask(wrapped, keys, True, AT_MAJORITY, Asker(id))
-    else:
-        for words in calls:
-            send(second, words, "DC_ONE", lambda *_: None)
+    send_all(second, calls, keys, is_transaction)
     assert world.run(1, lambda: stored(leader, "large"))
     deliver()
     settle(world)
@@ -339,13 +343,7 @@ def test_an_expiry_without_effect_keeps_its_place_among_the_writes(text, key, is
     for late in ("k", "new"):
         ask(first, "SET", late, 5, "PX", 30000)
     calls = [*(tuple(one.encode().split()) for one in text.split(";")), (b"APPEND", b"large", b"x" * 100_000)]
-    if is_transaction:
-        keys = [b"k", b"new", b"o", b"t", b"u", b"large"]
-        wrapped = transactions.wrap(keys, transactions.PLAIN, [request(*words) for words in calls])
-        second.ask(wrapped, keys, True, AT_MAJORITY, Asker(id))
-    else:
-        for words in calls:
-            send(second, words, "DC_ONE", lambda *_: None)
+    send_all(second, calls, [b"k", b"new", b"o", b"t", b"u", b"large"], is_transaction)
     assert world.run(1, lambda: stored(leader, "large"))
     deliver()
     settle(world)
