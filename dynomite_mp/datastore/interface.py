@@ -14,6 +14,7 @@ from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Strings, Writes
 
 T = TypeVar("T")
+Ranges = tuple[tuple[int, int], ...]
 Attempts = Sequence[tuple[int, bytes]]
 """A request's changes of a deadline that left no write, in order. Each has the number of writes before it."""
 FUNCTIONS: Final = RESERVED + b"functions"
@@ -65,6 +66,8 @@ class StoreOptions(NamedTuple):
     """The datastore may have been running before the node started."""
     address: str = ""
     """Where the configuration says that the datastore is; empty: unknown."""
+    keys_in: Callable[[Ranges], Callable[[bytes], bool]] | None = None
+    """Returns the test for the keys of some token ranges."""
 
 
 class InterruptedRecord(bytes):
@@ -143,6 +146,16 @@ class Conflicts(Protocol):
         """Whether the other side's whole value wins; the timestamp is that of its last write."""
 
 
+class FlushRules(Protocol):
+    """Of a cache. Its flush cannot travel as deletions, because other replicas have keys that it has evicted."""
+
+    def is_whole(self, write: Write) -> bool:
+        """Whether it replaces or deletes the value of its key."""
+
+    def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
+        """Return a flush that keeps those keys. With `ranges`, it keeps the keys of all other tokens too."""
+
+
 class Datastore(Protocol):
     """One replica's connection. Every job may raise DatastoreTrouble."""
 
@@ -172,6 +185,10 @@ class Datastore(Protocol):
     @property
     def counts_by_node_clock(self) -> bool:
         """Whether it is given deadlines as seconds from now. Those stay wrong after the node's clock is corrected."""
+
+    @property
+    def flush_rules(self) -> FlushRules | None:
+        """None: a flush cannot be merged into another log."""
 
     @property
     def can_keep_all_keys(self) -> bool:
@@ -253,6 +270,9 @@ class Datastore(Protocol):
 
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""
+
+    def leaves_shard(self, write: Write) -> bool:
+        """Whether it deletes a key whose value a MOVE has copied to another shard."""
 
     def updates_in_place(self, write: Write) -> bool:
         """Whether it combines its first key's string with its other keys, the operands, as PFMERGE does."""

@@ -122,7 +122,7 @@ class MemcacheExecutor:
         if not self._keyspace.is_flush_allowed and (command == FLUSH or words_in(command)[1:2] == [DELAYED_FLUSH]):
             return Work(False, (), [], len(command), reply=FLUSH_OFF + b"\r\n")
         if command == FLUSH:
-            return Work(True, (), None, len(command), has_other_keys=True)
+            return self.prepare_writes([self._keyspace.flush_except(())])
         command = absolute_request(command, now_ms)
         words = words_in(command)
         if words[1] == DELAYED_FLUSH:
@@ -148,6 +148,10 @@ class MemcacheExecutor:
             work = Work(True, (), [], len(writes[0][EXPECTED]))
             work.writes = _kept_with_key(writes[0])
             return work
+        if len(writes) == 1 and not writes[0][KEYS]:
+            work = Work(True, (), None, len(FLUSH) + len(writes[0][EXPECTED]), has_other_keys=True)
+            work.writes = list(writes)
+            return work
         writes = [write for write in writes if write[COMMAND]]
         steps = [Step(one[COMMAND], words_in(one[COMMAND]), one[KIND], one[EXPECTED] != NO_COPY) for one in writes]
         is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
@@ -158,8 +162,8 @@ class MemcacheExecutor:
         executed, first = Executed(), 0
         for at in [at for at, work in enumerate(works) if work.plan is None]:
             yield from self._run_part(works[first:at], record, executed, clock_ms, is_last=False)
-            yield from self._keyspace.flush()
-            works[at].reply, works[at].writes = OK, [(OVERWRITE, 0, (), FLUSH, b"", 0)]
+            yield from self._keyspace.flush(works[at].writes[0])
+            works[at].reply = OK
             record, first = None, at + 1
         yield from self._run_part(works[first:], record, executed, clock_ms, is_last=True)
         return executed

@@ -1,15 +1,20 @@
 """All items of one shard in memcached: listing them, and deleting them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import Exchange, Job
+from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
+from dynomite_mp.datastore.memcached.delayed_flush import KEY
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
-from dynomite_mp.datastore.memcached.writes import deletion
-from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.protocol.memcache.forms import text_of
+from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, OVERWRITE, RESERVED, Write, unpack
+from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.memcache.forms import relative_request, text_of
+from dynomite_mp.protocol.memcache.items import item_in, peek_line, put
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 FLUSH_ALL: Final = b"flush_all\r\n"
+RESTORED_BYTES_MOST, READ_AT_ONCE, STORED_AT_ONCE = 32 << 20, 64, 1024
 
 
 class KeyPage(Exchange):
@@ -22,12 +27,12 @@ class KeyPage(Exchange):
 
 
 class Keyspace:
-    """`owns(key)` says whether a key is of this shard."""
+    """`owns(key)` says whether a key is of this shard. It also has the FlushRules of datastore.interface."""
 
-    def __init__(self, transactions: Transactions, owns: Callable[[bytes], bool], is_only_shard: bool) -> None:
+    def __init__(self, transactions: Transactions, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
         self._transactions = transactions
         self._owns = owns
-        self._is_only_shard = is_only_shard
+        self._options = options
         self.is_flush_allowed = True
         self.item_bytes_most = 0
 
@@ -39,21 +44,54 @@ class Keyspace:
             raise trouble(after, "it must list its keys, so start it without -X and with the LRU crawler")
         return int(after), [key for key in keys if not key.startswith(RESERVED) and self._owns(key)]
 
-    def flush(self) -> Job[None]:
+    def is_whole(self, write: Write) -> bool:
+        is_change = write[KIND] == EXPECT or write[EXPECTED] or not write[COMMAND]
+        return not is_change and words_in(write[COMMAND])[0] not in MARKS
+
+    def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
+        """A follower of release 0.3.0 keeps nothing, as if it had evicted those items."""
+        return OVERWRITE, 0, (), FLUSH, pack((sorted(kept), ranges)) if kept or ranges else b"", 0
+
+    def flush(self, write: Write) -> Job[None]:
         """Delete the shard's items, within the transaction that is under way.
 
         Each replica lists its own keys, because it may hold items that the leader has evicted.
         """
-        self._transactions.delayed.flush = None
-        if self._is_only_shard:
-            self._transactions.flushes.note_own()
-            (reply,) = yield from self._transactions.write([FLUSH_ALL], None, is_last=False)
-            if reply.startswith(b"OK"):
-                return
-        cursor = 0
+        kept, ranges = unpack(write[EXPECTED]) if write[EXPECTED] else ((), ())
+        is_in_range, spared, cursor = self._owns, set(kept), 0
+        if ranges:
+            assert self._options.keys_in is not None
+            is_in_range = self._options.keys_in(ranges)
+        if is_in_range(KEY) and KEY not in spared:
+            self._transactions.delayed.flush = None
+        if self._options.is_only_shard and not ranges and (yield from self._flush_at_once(kept)):
+            return
         while True:
             cursor, keys = yield from self.scan(cursor)
-            if keys:
-                yield from self._transactions.write([text_of(deletion(key)) for key in keys], None, is_last=False)
+            if deletions := [text_of(deletion(key)) for key in keys if key not in spared and is_in_range(key)]:
+                yield from self._transactions.write(deletions, None, is_last=False)
             if not cursor:
                 return
+
+    def _flush_at_once(self, kept: Sequence[bytes]) -> Job[bool]:
+        """Use memcached's flush_all, and store the kept items again. Return False if that is not possible."""
+        transactions, puts, size_bytes = self._transactions, list[bytes](), 0
+        yield from transactions.delayed.keep()
+        for start in range(0, len(kept), READ_AT_ONCE):
+            keys = kept[start : start + READ_AT_ONCE]
+            replies = yield from transactions.read([peek_line(key) for key in keys])
+            items = (item_in(reply, self._options.clock_ms() // 1000) for reply in replies)
+            some = [put(key, item) for key, item in zip(keys, items, strict=True) if item]
+            puts += some
+            if (size_bytes := size_bytes + sum(map(len, some))) > RESTORED_BYTES_MOST:
+                return False
+        transactions.flushes.note_own()
+        now_ms, commands = self._options.clock_ms(), [FLUSH_ALL]
+        for start in range(0, len(puts) + 1, STORED_AT_ONCE):
+            some = puts[start : start + STORED_AT_ONCE]
+            commands += [text_of(relative_request(one, now_ms, transactions.ahead_s)) for one in some]
+            replies = yield from transactions.write(commands, None, is_last=False)
+            if not (start or replies[0].startswith(b"OK")):
+                return False
+            commands = []
+        return True

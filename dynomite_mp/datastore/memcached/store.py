@@ -37,7 +37,7 @@ class MemcacheStore:
 
     def __init__(self, shard: str, owns: Callable[[bytes], bool], options: StoreOptions) -> None:
         self._transactions = Transactions(shard, Flushes(options.own_flushes), DelayedFlushItem(options))
-        self._keyspace = Keyspace(self._transactions, owns, options.is_only_shard)
+        self._keyspace = Keyspace(self._transactions, owns, options)
         self._owns = owns
         self.address = options.address
         self._seed = options.secret
@@ -63,6 +63,10 @@ class MemcacheStore:
     @property
     def counts_by_node_clock(self) -> bool:
         return True
+
+    @property
+    def flush_rules(self) -> Keyspace:
+        return self._keyspace
 
     @property
     def can_keep_all_keys(self) -> bool:
@@ -97,6 +101,9 @@ class MemcacheStore:
         return [write]
 
     def copies_key(self, write: Write) -> bool:
+        return False
+
+    def leaves_shard(self, write: Write) -> bool:
         return False
 
     def updates_in_place(self, write: Write) -> bool:
@@ -171,7 +178,7 @@ class MemcacheStore:
             for write in [write for operation in entry.operations for write in operation[WRITES]]:
                 if not write[KEYS]:
                     yield from self._apply_part(writes, unstored, applied, is_last=False)
-                    yield from self._keyspace.flush()
+                    yield from self._keyspace.flush(write)
                     writes, unstored = [], b""
                 elif write[COMMAND] and write[KEYS][0] not in dirty:
                     writes.append((entry.seq, write))

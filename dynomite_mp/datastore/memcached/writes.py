@@ -12,7 +12,7 @@ harmless, and it never builds on the value that a follower has:
     MODIFY     md with I                      the same
     MODIFY     any write that finds no item   `miss`, a deletion
     EXPECT     add that finds an item         the whole item, as an add
-    OVERWRITE  flush_all                      FLUSH; the write has no key
+    OVERWRITE  flush_all                      FLUSH; the write has no key    after a merge: what it keeps
 """
 
 import re
@@ -25,7 +25,7 @@ from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, KEYS, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes
-from dynomite_mp.protocol.memcache.forms import absolute_request
+from dynomite_mp.protocol.memcache.forms import absolute_request, text_of
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
 from dynomite_mp.protocol.redis.replies import OK_LINE, error_line
 from dynomite_mp.protocol.redis.requests import request
@@ -122,7 +122,7 @@ class MemcacheCommands:
         return parts, lambda replies: b"".join(one[: -len(END)] for one in replies if one.endswith(END)) + END
 
     def for_client(self, write: Write) -> bytes:
-        return write[COMMAND]
+        return text_of(write[COMMAND])
 
     def count_words(self, command: bytes) -> int:
         return 1  # a write has one key

@@ -6,7 +6,6 @@ Invariant: a deadline deletes all writes that ran before it, and no later one, w
 import math
 import re
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
 from operator import itemgetter
 from typing import Final
 
@@ -60,7 +59,6 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
     key, later = split_name(keys[0])[1], list(_resolved(deadline, list(_separated(later))))
     if _is_replaced(overwrite, [write for _, write in later if not _changes_deadline(write)]):
         return []
-    later = list(takewhile(lambda one: name_of(one[1]) != b"unlink", later))  # a MOVE has taken an earlier value
     if (start := _last_creation(deadline, later)) is not None:
         first = later[start][1]
         if name_of(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
@@ -79,10 +77,8 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
 
 
 def _is_replaced(overwrite: Write, changes: Sequence[Write]) -> bool:
-    """Return whether the key was created again after a MOVE, or after a DELEX that may delete the overwrite too."""
+    """Return whether the key was created again after a DELEX that may delete the overwrite too."""
     for at, write in enumerate(changes[:-1]):
-        if name_of(write) == b"unlink":
-            return True
         if name_of(write) == b"delex":
             condition, value = words_in(write[COMMAND])[2:], words_in(overwrite[COMMAND])[2:3]
             failing = b"ifne" if condition[1:] == value else b"ifeq"

@@ -5,13 +5,17 @@ from collections.abc import Collection
 from dynomite_mp.datastore.redis.merge import name_of
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import KEYS, RELOAD, Write
+from dynomite_mp.protocol.log.entries import KEYS, KIND, MODIFY, RELOAD, Write
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 
 def copies_key(write: Write) -> bool:
     return len(write[KEYS]) == 2 and name_of(write) in (b"rename", b"renamenx", b"copy", b"move")
+
+
+def leaves_shard(write: Write) -> bool:
+    return write[KIND] == MODIFY and name_of(write) == b"unlink"  # see transactions.MOVED_AWAY
 
 
 def updates_in_place(write: Write) -> bool:

@@ -93,6 +93,10 @@ class RedisStore:
         return False
 
     @property
+    def flush_rules(self) -> None:
+        return None
+
+    @property
     def can_keep_all_keys(self) -> bool:
         return True
 
@@ -118,6 +122,9 @@ class RedisStore:
 
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)
+
+    def leaves_shard(self, write: Write) -> bool:
+        return renames.leaves_shard(write)
 
     def updates_in_place(self, write: Write) -> bool:
         return renames.updates_in_place(write)

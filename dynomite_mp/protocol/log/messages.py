@@ -424,7 +424,7 @@ class RemoteValues(NamedTuple):
     floor: dict[int, int]
     """The source does not know the keys of the writes of this vector."""
     clock: int
-    moves: dict[int, int]
+    moves: dict[int, int]  # of homes; also the times of flushes
     rows: Sequence[tuple[bytes, Sequence[Write], bytes]]
     """Each key with its whole value and its packed marks."""
 

@@ -442,10 +442,13 @@ class CatchUp:
 
     def take_page(self) -> Page | None:
         """The caller's transaction merges the page and stores its origins. If it fails, this leader's term ends."""
-        own, positions = self._round, self._positions
+        own = self._round
         assert own is not None and own.fetch is not None
         shipper, values = own.sources[0].shipper, own.arrived.pop(own.index)
-        place, mode = shipper.remote.place, own.mode
+        place, mode, positions = shipper.remote.place, own.mode, self._positions
+        if positions.flushes_in(values.moves, place) != positions.flushes_in(self._copy.origins, place):
+            own.fetch = None  # one side has yet to carry out a flush, so the page is read again
+            return None
         self.floors.note(shipper, values.floor)
         if mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen):
             self._round = None
@@ -474,8 +477,7 @@ class CatchUp:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
-        is_last = self._advance(own, values)
-        if is_last:
+        if is_last := self._advance(own, values):
             self._searched |= {own.search} if own.search else set()
             origins |= own.result(positions, self._copy.origins)
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)

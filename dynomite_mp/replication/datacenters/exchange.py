@@ -35,6 +35,7 @@ from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, NOTICE, CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.homes import Homes
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Seen
@@ -77,6 +78,7 @@ class Peering:
         self.history = MergeHistory(env, copy, env.host.disk(shard), positions)
         self.catch_up = CatchUp(env, shard, copy, positions, self.shippers)
         self._supplier = Supplier(env, copy, positions)
+        self.flushes = Flushes(env, shard, copy, positions)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
         self._rank = sorted([env.datacenter, *env.remote]).index(env.datacenter) % RANKS
@@ -143,16 +145,19 @@ class Peering:
         forks = rollbacks.stored({positions.origin: entries.number_of(fork)})
         return {**positions.renewed(entries.last), **forks, NOTICE: entries.number_of(entries.last + 1)}
 
+    def now_us(self) -> int:
+        return max(self._env.host.wall_us(), self._clock)
+
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
         that the other datacenters learn what they may forget."""
-        self._clock = (max(self._env.host.wall_us(), self._clock) // RANKS + 1) * RANKS + self._rank
+        self._clock = (max(self.now_us(), self.flushes.latest(origins)) // RANKS + 1) * RANKS + self._rank
         self._copy.missing.note(entry)
         writes = [one[WRITES] for one in entry.operations if one[SOURCE] in MERGED or not one[WRITES]]
         self._quiet_bytes += QUIET_BYTES // QUIET_ENTRIES + sum(len(write[COMMAND]) for own in writes for write in own)
         has_moved = max(entry.origins, default=0) >= HOME
         self._env.has_update |= has_moved
-        seen = {**self._positions.seen(origins), WRITTEN: self._written}
+        seen = {**self._positions.seen(origins), **self._positions.flushes_in(origins), WRITTEN: self._written}
         if has_update := has_moved or len(writes) < len(entry.operations):
             self._written = entry.term << SEQ_BITS | entry.seq
         if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES:
@@ -188,6 +193,7 @@ class Peering:
             known = shipper.target, shipper.incarnation
             shipper.find_receiver()
             if shipper.status and self._copy.ballot.log_id:
+                self.flushes.hear(shipper.status.origins)
                 self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
         self.is_behind = self.is_behind and self._misses_writes()
@@ -295,7 +301,7 @@ class Peering:
 
     def next_job(self) -> Job[None] | None:
         """Return a short job that makes no entry."""
-        if job := self.catch_up.next_job() or self.history.next_job():
+        if job := self.flushes.next_job() or self.catch_up.next_job() or self.history.next_job():
             return job
         if self._may_send and not self.is_filling and (job := self._supplier.next_job(self._clock)):
             self._exposed = UNLIMITED
@@ -390,6 +396,8 @@ class Peering:
     def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[Sequence[int]], bool]) -> bool:
         if request.number <= self._copy.origins.get(origin, 0):
             return True
+        if request.payload[5] and not self.flushes.hear(request.payload[5]):
+            return False
         seen = self._vector(origin, request)
         if not all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0)):
             return False
@@ -426,6 +434,7 @@ class Peering:
         mine = {**self._positions.shared(place, self._copy.origins), origin: number}
         lacking = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
         is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in lacking)
+        writes = self.flushes.surviving(writes, clock, moves, self._by_place[place].status)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[1] if page else writes) for key in write[KEYS])

@@ -48,6 +48,7 @@ class Slot(IntEnum):
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
+    FLUSH = 20  # of a place: the time of its last flush; of a place and 1: the last entry with one at DC_ONE
 
 
 class Sync(IntEnum):

@@ -58,6 +58,13 @@ class Positions:
         """Return the places of the key in the other datacenters."""
         return [place for place, owns in self._owns.items() if owns(key)]
 
+    def flushes_in(self, origins: Mapping[int, int], place: int = 0) -> dict[int, int]:
+        """Return the times of the flushes of the shard's keys, or of those that it shares with a place."""
+        if self._copy.datastore.flush_rules is None:
+            return {}
+        names = (slot(Slot.FLUSH, one) for one in (self.sharing[place] if place else (self.place, *self.remote)))
+        return {name: origins[name] for name in names if name in origins}
+
     # ---- the shard's own origins
 
     @property

@@ -184,7 +184,8 @@ class Shipper:
         states = (entry.present, entry.absent) if writes else ({}, ())
         ranges = entry.seen if HAS_RANGES in entry.seen else {}
         seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
-        payload = writes, *states, seen, None, moves_in(entry.origins)
+        flushes = self._positions.flushes_in(entry.seen, self.remote.place)
+        payload = writes, *states, seen, None, moves_in(entry.origins) | flushes
         pending = Pending(REMOTE, AT_MAJORITY, self._previous, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = self._copy.log.number_of(entry.seq), size_bytes if writes else 0
         self._previous = pending.number

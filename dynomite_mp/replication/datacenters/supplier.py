@@ -84,7 +84,8 @@ class Supplier:
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
         seen = positions.now(fetch.place)
         floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
-        page = RemoteValues(fetch.scan, scan.index, cursor, seen, floor, clock, moves_in(copy.origins), rows)
+        moves = moves_in(copy.origins) | positions.flushes_in(copy.origins, fetch.place)
+        page = RemoteValues(fetch.scan, scan.index, cursor, seen, floor, clock, moves, rows)
         self.last_read = seen[positions.origin]
         self.has_named_entry |= not scan.index
         scan.cursor, scan.index = cursor, scan.index + 1

@@ -4,7 +4,8 @@
 
 Invariants:
 - a write is executed only if its number is above the highest of its origin in the log;
-- an entry with a flush or SWAPDB gets no early replies, because a merge cannot repeat a write that has no keys;
+- an entry with a flush or SWAPDB gets no early replies, because a merge cannot repeat a write that has no keys. The
+  exception is a flush that can be merged, which is the first write of its entry;
 - a request that needs much of the log to be read delays only the later requests of its own origin.
 """
 
@@ -22,8 +23,6 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     RESERVED,
     RESTATE,
-    TIMESTAMP,
-    WRITES,
     Entry,
     Operation,
     Write,
@@ -47,27 +46,29 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import Peering
+from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import remote_origins
+from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, Merge, StoredReplies
+from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
+from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.slow_requests import SlowRequests, log_results
 from dynomite_mp.replication.log.unlogged_overwrites import UnloggedOverwrites
 
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one
 SLOW_SHARE: Final = 0.5  # of a request's timeout; less than it takes to replace a leader for being busy
-MERGE_IDLE_ROUNDS: Final = 30
-MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
 
 
 class Batches:
     """Makes the entries of one leader's term."""
 
-    def __init__(self, env: Environment, copy: LocalCopy, term: int, exchange: Peering | None) -> None:
+    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, term: int, exchange: Peering | None) -> None:
         self._exchange = exchange
         self._env = env
         self._copy = copy
@@ -82,7 +83,9 @@ class Batches:
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
-        self._merges: dict[int, tuple[Merge, int]] = {}  # by source, with the rounds for which it was not used
+        self._positions = Positions(env, shard, copy)
+        self._merges = Merges(env, copy, self._executor, self._positions.place)
+        self._merges_flushes = copy.datastore.flush_rules is not None
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
         self._slow = SlowRequests(env)
@@ -98,8 +101,7 @@ class Batches:
         self._missed = {origin: one for origin, one in self._missed.items() if one.scan.is_used}
         for missed in self._missed.values():
             missed.scan.is_used = False
-        merges = self._merges.items()
-        self._merges = {source: (merge, idle + 1) for source, (merge, idle) in merges if idle < MERGE_IDLE_ROUNDS}
+        self._merges.forget_unused()
 
     def numbers_of(self, origin: int) -> list[int]:
         """Return that origin's requests that are being executed or waiting."""
@@ -151,6 +153,8 @@ class Batches:
                 self._postpone(asked.origin)
                 yield from self._copy.datastore.pause()
                 break
+            if asked.request.kind == MERGE and batch.works and self._merges.flush_in(asked.request):
+                break
             missed = self._missed.get(asked.origin) if asked.request.kind == BLIND and batch.works else None
             if missed is not None and missed.are_linked(asked.request.payload):
                 break  # every write of the linked keys must be in the log
@@ -179,7 +183,9 @@ class Batches:
                     return asked
                 if not self._add_blind(batch, origin, request):
                     return asked
-            elif not batch.admits(work := self._prepare(request, batch.started_us // 1000)):
+            elif not batch.admits(work := self._prepare(request, batch.started_us // 1000)) or (
+                work.has_other_keys and batch.works and self._merges_flushes
+            ):
                 break
             elif not work.is_write:
                 batch.add(work, origin, request.number, 0, None, AT_ONE)
@@ -246,13 +252,13 @@ class Batches:
             yield from self._add_remote(batch, origin, request)
             batch.last_remote = asked
         else:
-            yield from self._add_merged(batch, origin, request)
+            yield from self._merges.add(batch, origin, request)
         batch.end_request(asked)
 
     def _has_read_log(self, origin: int, request: Request) -> bool:
         """Read a few more of the entries that a late write must be compared with. Return whether none is left."""
         if request.kind in (MERGE, VALUES):
-            return self._merge_of(request).read_some()
+            return self._merges.read_some(request)
         if request.kind != BLIND or self._is_recent(origin, request):
             return True
         missed = self._missed.get(origin)
@@ -275,19 +281,6 @@ class Batches:
         self.waiting.clear()
         self.waiting += ordered
 
-    def _merge_of(self, request: Request) -> Merge:
-        source, content, *_ = request.payload
-        if source in self._merges:
-            merge = self._merges.pop(source)[0]
-        else:
-            self._merges = dict(list(self._merges.items())[-MERGES_KEPT:])
-            first_us = content[0][TIMESTAMP] if request.kind == MERGE else 0
-            memory = self._copy.scratch(), self._env.limits.history_bytes
-            merge = Merge(self._copy, *memory, source, request.since, first_us)
-            self._env.host.count("log_incomplete_merges", not merge.is_complete)
-        self._merges[source] = merge, 0
-        return merge
-
     def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
         """A coordinator joins no command that has a home to others."""
         if self._exchange is None or not isinstance(command, bytes):
@@ -298,6 +291,8 @@ class Batches:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
         batch.add(work, origin, request.number, batch.started_us, None, source)
         batch.has_commands |= not work.is_overwrite
+        if work.has_other_keys and self._merges_flushes:
+            self._merges.note_flush(batch, self._exchange.now_us() + 1 if self._exchange else batch.started_us, source)
         self._overwrites.note(work.keys if work.is_overwrite else work.overwritten, batch.started_us, origin, False)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
@@ -319,7 +314,7 @@ class Batches:
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if later:
-            writes = self._later.on_top(writes, acknowledged, later, losing, has_links, batch.started_us // 1000)
+            writes = self._later.on_top(writes, acknowledged, later, losing, has_links, self._env)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         written = work.keys
@@ -329,31 +324,6 @@ class Batches:
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)
         return True
-
-    def _add_merged(self, batch: Batch, origin: int, request: Request) -> Job[None]:
-        number, (source, *payload) = request.number, request.payload
-        merge = self._merge_of(request)
-        wanted = batch.wanted[number] = []
-        if request.kind == VALUES:
-            writes, timestamps, *if_absent = payload
-            if any(if_absent):
-                timestamps = dict.fromkeys((yield from self._copy.datastore.missing(list(timestamps))), 0)
-            yield from merge.look_up(timestamps)
-            self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
-            for key, timestamp in timestamps.items():
-                if own := merge.winning([write for write in writes if write[KEYS][0] == key], {key: timestamp}):
-                    batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
-        else:
-            operations, present = payload
-            yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
-            for operation in operations:
-                if not merge.has(operation):
-                    writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
-                    wanted += keys
-                    head: tuple[int, int, int, bytes | None] = operation[:4]
-                    batch.add(self._executor.prepare_writes(writes), *head, source)
-            self._env.host.count("log_merged_writes", len(operations))
-        batch.origins[origin] = number
 
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         assert self._exchange is not None
@@ -367,7 +337,23 @@ class Batches:
         batch.remote_writes += len(request.payload[0]) + (self._exchange.history.loaded - loaded) // LOADED_PER_WRITE
         batch.origins[origin] = request.number
 
-    def copy_page(self) -> Job[Batch]:
+    def remote_entry(self) -> Job[Batch] | None:
+        """Return the job of an entry that another datacenter causes without a request."""
+        assert self._exchange is not None
+        if self._exchange.flushes.is_ready:
+            return self._flush(self._exchange.flushes)
+        return self._copy_page() if self._exchange.has_page else None
+
+    def _flush(self, flushes: Flushes) -> Job[Batch]:
+        name, timestamp, write = yield from flushes.take()
+        batch = Batch(self._env.wall_us())
+        batch.add(self._executor.prepare_writes([write]), 0, 0, min(timestamp, batch.started_us), None, AT_QUORUM)
+        batch.origins[name], batch.has_commands = timestamp, True
+        yield from self._run(batch)
+        flushes.finish(name)
+        return batch
+
+    def _copy_page(self) -> Job[Batch]:
         """An entry with the next page of a catch-up from another datacenter."""
         assert self._exchange is not None
         batch = Batch(self._env.wall_us())
@@ -408,7 +394,7 @@ class Batches:
 
     def _take_results(self, batch: Batch, operations: list[Operation]) -> bool:
         """Fill in the operations. If the requests are clients', also make their answers and return True."""
-        needs_majority = _has_write_without_keys(batch.works)
+        needs_majority = _has_write_without_keys(batch.works) and not self._merges_flushes
         for at in range(len(batch.works)):
             work = batch.works[at]
             if work.is_write:
@@ -461,7 +447,8 @@ class Batches:
         if self._exchange is not None:
             batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
-            batch.entry = batch.entry._replace(clock=batch.started_us, seen=remote_origins(origins), is_sent=True)
+            seen = remote_origins(origins) | self._positions.flushes_in(origins)
+            batch.entry = batch.entry._replace(clock=batch.started_us, seen=seen, is_sent=True)
 
 
 def _has_write_without_keys(works: list[Work]) -> bool:

@@ -22,6 +22,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
     AT_QUORUM,
     COMMAND,
     FROM_REMOTE,
@@ -38,6 +39,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
+from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
@@ -91,6 +93,7 @@ class HandOver:
             env.host.count("log_incomplete_merges")
             log.warning(DROPS_COPIED, shard.name, self._unsure_through - after)
             after = self._unsure_through
+        after = self._skip_flushed(RemoteShard(env.datacenter, shard).place, after)
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
         self._unsent: list[Entry] | None = None  # a page whose job was interrupted
         self._flying_bytes = 0
@@ -106,6 +109,27 @@ class HandOver:
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.is_founder else None
+
+    def _skip_flushed(self, place: int, after: int) -> int:
+        """Return the entry before the last flush of a cache. Send that flush if the log has dropped it."""
+        copy, rules = self._copy, self._copy.datastore.flush_rules
+        seq = copy.origins.get(slot(Slot.FLUSH, place, 1), 0)
+        is_due = max(after, self._unsure_through) < seq <= copy.log.last and self._env.peers.is_current(self._leader)
+        if rules is None or not is_due:
+            return after
+        if seq < copy.log.first:
+            timestamp = copy.origins[slot(Slot.FLUSH, place)]
+            flush = self._at_leader((self._source, seq, timestamp, None, [rules.flush_except(())], AT_ONE))
+            self._entries.take(Pending(MERGE, AT_ANY, 0, (self._source, [flush], {}), since=self._fork, number=seq))
+            self._entries.is_due = True
+        return seq - 1
+
+    def _at_leader(self, operation: Operation) -> Operation:
+        """Give a flush its time by the leader's clock, because that time decides about all keys."""
+        origin, number, timestamp, reply, writes, source = operation
+        return (
+            operation if writes[0][KEYS] else (origin, number, timestamp - 1000 * self._ahead_ms, reply, writes, source)
+        )
 
     def _note_gap(self) -> None:
         """The log had no room for some of the entries, or they are damaged."""
@@ -200,7 +224,7 @@ class HandOver:
         self._read = page[-1].seq if page else self._read
         for entry in page or ():
             early = [one for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
-            if operations := list(map(_whole, early)):
+            if operations := [self._at_leader(_whole(one)) for one in early]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 if entry.seq <= self._unsure_through:

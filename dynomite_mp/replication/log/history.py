@@ -140,6 +140,8 @@ class Merge:
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._merged: set[bytes] = set()
         self._emptied: dict[int, int] = {}  # by database, the timestamp of its last flush or swap
+        self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
+        self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
         self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
@@ -147,6 +149,9 @@ class Merge:
         self._since, self._first = since, copy.log.first
         self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
+        if copy.datastore.flush_rules and not self.is_complete:
+            rows = copy.log.changes.get([ALL_KEYS]).values()
+            self._flushed_us = max((one.timestamp for one in rows if one.seq > since), default=0)
 
     def read_some(self) -> bool:
         """Return whether it has reached the end of the log."""
@@ -175,6 +180,8 @@ class Merge:
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 if write[COMMAND] and not write[KEYS]:
                     self._emptied |= dict.fromkeys(self._copy.datastore.emptied_by(write), timestamp)
+                    if self._copy.datastore.flush_rules and source != self._source:
+                        self._flushed_us = max(self._flushed_us, timestamp)
                 for key in write[KEYS] if write[KIND] < PUBLISHED else ():
                     is_merged = source == self._source
                     if is_merged and not self._since:
@@ -246,6 +253,10 @@ class Merge:
         """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
             return [(CANCELLED, 0, (), b"", pack(operation[WRITES]), 0)], []
+        if self._flushed_us:
+            self._unflushed.update(key for one in operation[WRITES] if one[KIND] == MODIFY for key in one[KEYS])
+            if operation[TIMESTAMP] < self._flushed_us:
+                return [], []
         writes: list[Write] = []
         wanted: list[bytes] = []
         replays: dict[tuple[bytes, ...], list[Write]] = {}
@@ -288,6 +299,7 @@ class Merge:
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
         losing.update(filter(self._was_here.get, timestamps))
+        losing.update(key for key, when in timestamps.items() if when < self._flushed_us or key in self._unflushed)
         emptied = (write[KEYS][0] for write in writes if write[DATABASE] in self._emptied)
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]

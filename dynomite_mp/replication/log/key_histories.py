@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
-from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, OVERWRITE, Write
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
 
 EXPIRY_MARGIN_MS: Final = 1000  # an operand that expires this soon may be gone when the transaction runs
@@ -16,14 +16,26 @@ History = list[tuple[int, Write]]
 
 
 class KeyHistories:
+    """A MOVE to another shard waits for the outboxes of all reachable nodes. So an overwrite that it has missed is
+    concurrent with it, and stays in the source. `is_stranded`: the overwrites' node may have been unreachable."""
+
     def __init__(
-        self, datastore: Datastore, writes: Sequence[Write], acknowledged: Acknowledgement, has_links: bool, now_ms: int
+        self,
+        datastore: Datastore,
+        writes: Sequence[Write],
+        acknowledged: Acknowledgement,
+        has_links: bool,
+        now_ms: int,
+        is_stranded: bool,
     ) -> None:
         self._datastore, self._acknowledged, self._has_links = datastore, acknowledged, has_links
         self._histories: dict[bytes, History] = {one[KEYS][0]: [(acknowledged.earliest_us, one)] for one in writes}
         self._copied_us: dict[bytes, int] = {}  # by target
         self._read_us: dict[bytes, int] = {}  # by operand: its first use
         self._changed: set[bytes] = set()  # operands that no longer have the value of that time
+        self.moved: list[Write] = []
+        """The overwrites that belong to another shard now."""
+        self._is_stranded = is_stranded
         self._until_ms = now_ms + EXPIRY_MARGIN_MS
         self.note_deadlines({one[KEYS][0]: one[DEADLINE] for one in writes})
 
@@ -50,12 +62,25 @@ class KeyHistories:
                     self._changed.add(key)
                 # Only another late overwrite can precede a copy.
                 follows_copy = key in copied_us and (not is_blind or (not is_own and when >= copied_us[key]))
-                if key in histories and (is_later or follows_copy):
+                if key in histories and (is_later or follows_copy) and self._datastore.leaves_shard(part):
+                    self._move(key)
+                elif key in histories and (is_later or follows_copy):
                     histories[key].append((max(when, copied_us.get(key, 0)), part))
                     self._read_us |= {one: when for one in _operands(part) if one not in self._read_us}
             for target, history in copies.items():
                 histories[target] = [(at, self._datastore.for_key(one, target)) for at, one in self._checked(history)]
                 copied_us[target] = max(when, history[-1][0] + 1)
+
+    def _move(self, key: bytes) -> None:
+        """The writes before a MOVE have left with its value."""
+        (_, overwrite), *later = self._histories[key]
+        is_replaced = any(write[KIND] == OVERWRITE for _, write in later)
+        if self._is_stranded and not is_replaced:
+            self.moved.append(overwrite)
+        if self._is_stranded or is_replaced:
+            del self._histories[key]
+        else:
+            del self._histories[key][1:]
 
     def _empty(self, write: Write, *, is_later: bool) -> None:
         databases = self._datastore.emptied_by(write) if write[COMMAND] and (is_later or self._copied_us) else ()

@@ -44,6 +44,13 @@ class Transaction(NamedTuple):
 compile_constructors(Transaction)
 
 
+def _set_aside(writes: Sequence[Write], env: Environment) -> None:
+    env.host.set_aside(writes)
+    env.host.count("log_incomplete_merges")
+    keys = [write[KEYS][0] for write in writes]
+    log.error("old writes from an outbox are set aside; run `dynomite-mp recover`: %.200r", keys)
+
+
 class MissedWrites:
     """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
 
@@ -71,6 +78,8 @@ class MissedWrites:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, {}))
             for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
                 for write in writes:
+                    if self._copy.datastore.leaves_shard(write):
+                        self._linked.update(keys.intersection(write[KEYS]))
                     for key, other in self._copy.datastore.linked_keys(write, self._transactions):
                         self._linked.add(key)
                         self._transactions.setdefault(other, [])
@@ -98,9 +107,7 @@ class MissedWrites:
         losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
         undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
         if undecided and since < self._copy.log.known_after and acknowledged.latest_us < self.known_us:
-            env.host.set_aside(undecided)
-            env.host.count("log_incomplete_merges")
-            log.error("old writes from an outbox are set aside; run `dynomite-mp recover`: %.200r", keys)
+            _set_aside(undecided, env)
             return set(keys)
         return losing if undecided else set(keys)
 
@@ -168,21 +175,25 @@ class LaterWrites:
 
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
-        has_links: bool, now_ms: int,
+        has_links: bool, env: Environment,
     ) -> list[Write]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, if its database was flushed later, or if its key is among `losing`.
 
         `has_links`: `later` has every write of the linked keys.
         """
-        if not has_links and losing.issuperset(write[KEYS][0] for write in writes):
+        now_ms = env.wall_ms()
+        is_stranded = now_ms - acknowledged.latest_us // 1000 >= env.limits.silence_ms
+        if not (has_links or is_stranded) and losing.issuperset(write[KEYS][0] for write in writes):
             return []
-        histories = KeyHistories(self._copy.datastore, writes, acknowledged, has_links, now_ms)
+        histories = KeyHistories(self._copy.datastore, writes, acknowledged, has_links, now_ms, is_stranded)
         for one in later if has_links else ():
             for packed in self._copy.log.read(one.seq, 0):
                 histories.note_deadlines(entry_of(packed).present)
         for operation in self._with_attempts(later):
             histories.add(*operation)
+        if histories.moved:
+            _set_aside(histories.moved, env)
         return histories.merged(losing, later[-1].started_us // 1000)
 
     def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:

@@ -71,7 +71,7 @@ class Leader:
         self.term = term
         self.is_elected = role_of(term) is Role.LEADER
         self.exchange = Peering(env, shard, copy) if env.remote and self.is_elected else None
-        self._batches = Batches(env, copy, term, self.exchange)
+        self._batches = Batches(env, shard, copy, term, self.exchange)
         self._followers = {member: Progress(env.now_ms) for member in shard.members if member != env.me}
         self._first = 0  # its first entry; 0 until that is made
         self._outboxes = OutboxHistory(env, shard.name)
@@ -167,7 +167,7 @@ class Leader:
         if (origins := exchange.new_origins()) is not None:
             self._copy.origins = self._copy.origins_with((origins,))
             return self._restate()
-        return self._execute(self._batches.copy_page()) if exchange.has_page else exchange.next_job()
+        return self._execute(entry) if (entry := self._batches.remote_entry()) else exchange.next_job()
 
     def _before_clients(self, job: Job[None]) -> Job[None]:
         """Clients get a turn behind each job for another datacenter."""

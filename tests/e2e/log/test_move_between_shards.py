@@ -1,9 +1,14 @@
 """MOVE to a database of another shard, which runs in steps."""
 
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+
 import pytest
 
 from tests.e2e.log.stage import PATIENT, at_level, is_error
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import Cuts, both_ways
+from tests.kit.nodes import wait_for
 
 MEMBERS = [f"m{number}" for number in range(600)]
 
@@ -51,3 +56,30 @@ def test_move_reports_no_success_for_a_job_that_was_popped(cluster):
                 worker.call("LLEN", key)
             job, reply = worker.call("LPOP", key), mover.reply()
             assert reply == 0 or is_error(reply, "both databases") if job else reply == 1
+
+
+@pytest.mark.parametrize("is_unreachable", [False, True])
+def test_move_does_not_lose_a_set_in_another_outbox(is_unreachable):
+    if not (cuts := Cuts()).is_usable:
+        pytest.skip("nftables cannot be used")
+    layout, conf = {"dc1": {"r1": "ooo", "r2": "o"}}, {"peer_silence_ms": 2000 if is_unreachable else 20_000}
+    with running_cluster(layout, replication="log", timeout=60_000, **conf) as cluster, ThreadPoolExecutor() as pool:
+        cluster.wait_leading()
+        owner, other = (one for one in cluster.nodes if one not in cluster.owners(b"k", database=1))
+        key = cluster.key_of(owner, "k")
+        with at_level(other, "DC_ONE") as setter, at_level(owner, "DC_ONE") as mover:
+            assert setter.call("INCR", key) == 1
+            try:
+                cuts.cut(both_ways([other], [one for one in cluster.nodes if one is not other]))
+                assert setter.call("SET", key, 10) == b"OK"
+                moving = pool.submit(lambda: (mover.call("MOVE", key, 1), mover.call("INCR", key)))
+                wait([moving], timeout=60 if is_unreachable else 0.5)
+            finally:
+                cuts.remove()
+            assert moving.result() == (1, 1)
+            wait_for(lambda: setter.call("APPEND", key, "") == 1, 60, "the end of the outbox")
+            if is_unreachable:
+                files = (Path(str(one.conf["data_dir"]), "set-aside") for one in cluster.nodes)
+                assert any(one.exists() and b"\r\n10\r\n" in one.read_bytes() for one in files)
+            else:
+                assert (mover.call("SELECT", 1), mover.call("GET", key)) == (b"OK", b"10")

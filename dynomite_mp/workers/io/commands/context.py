@@ -96,7 +96,7 @@ class CommandContext:
         self.positions = 0  # the keys of the replication log in this node's datastore
         self._topology: Topology | None = None
         self._shard_keys: dict[Shard, bytes] = {}
-        broadcasts.handlers["copies"] = lambda _serial: None
+        broadcasts.handlers |= dict.fromkeys(("copies", "outbox"), lambda *_: None)  # see outbox_barrier
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def swap(self, topology: Topology) -> None:

@@ -38,6 +38,7 @@ from dynomite_mp.workers.io.commands.key_events import KeyEvents
 from dynomite_mp.workers.io.commands.keyspace import Keyspace
 from dynomite_mp.workers.io.commands.monitor_pause import MonitorPause
 from dynomite_mp.workers.io.commands.newer_commands import NEWER_LENGTHS, NewerCommands
+from dynomite_mp.workers.io.commands.outbox_barrier import serve_outboxes
 from dynomite_mp.workers.io.commands.outside import Outside
 from dynomite_mp.workers.io.commands.roles import Roles
 from dynomite_mp.workers.io.commands.running_scripts import RunningScripts
@@ -134,7 +135,7 @@ class Dispatcher:
     def serve_log(self, service: LogService) -> None:
         service.tell_written, service.publish = self._execution.written, self._execution.publish
         service.wanted_keys = self._execution.awaited
-        self.context.broadcasts.handlers["copies"] = service.copies
+        serve_outboxes(self.context, service)
         self._transactions.note_many = service.note_many
         self._evictions.check()
         self._slow.on_new_datastore()

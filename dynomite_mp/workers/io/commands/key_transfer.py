@@ -1,6 +1,6 @@
 """MOVE, and COPY with DB. If one leader orders both keys, it runs the command itself, which is atomic.
 
-Otherwise the node reads, writes and deletes in steps.
+Otherwise the node reads, writes and deletes in steps, after the leaders have the SETs in all reachable outboxes.
 
 Invariant: MOVE deletes only a value that the target has got. It watches the source, and copies again after a change.
 """
@@ -17,6 +17,7 @@ from dynomite_mp.protocol.redis.plain_values import unambiguous
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, elements_of, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.context import CommandContext
+from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session
 
 TTL_MS_MOST: Final = 1 << 62  # RESTORE adds the time, and drops the key if that overflows
@@ -98,6 +99,7 @@ class KeyTransfer:
         if reply := await self._at_leader(database, target, command):
             return reply
         try:
+            await self._await_outboxes(database, target)
             return DONE if await self._copy(database, target, options) else NOTHING
         except Refused as refusal:
             return bytes(refusal.args[0])
@@ -107,6 +109,7 @@ class KeyTransfer:
             return reply
         target, copied = Key(self._context, self._session, database, self._key), None
         try:
+            await self._await_outboxes(database, self._key)
             await self._source.watch()
             read_s, value = self._context.loop.time(), await self._source.read()
             copied = value if value and await target.restore(value) else None
@@ -125,6 +128,11 @@ class KeyTransfer:
         how, watch = transactions.SINGLE, transactions.TWO_DATABASES
         reply = await context.send_transaction(self._session, names, how, [command], watch)
         return None if reply in NULLS or reply == error_line("keys_span_nodes") else reply
+
+    async def _await_outboxes(self, database: int, target: bytes) -> None:
+        names = named(self._session.database, self._key), named(database, target)
+        if not all(await asyncio.gather(*(drain_outboxes(self._context, name) for name in names))):
+            raise Refused(error_line("no_leader"))
 
     async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bool:
         if (value := await self._source.read()) is None:

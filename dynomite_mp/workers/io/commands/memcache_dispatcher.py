@@ -26,7 +26,7 @@ from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import FLUSH
 from dynomite_mp.enums import Consistency
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
-from dynomite_mp.protocol.log.messages import AT_MAJORITY
+from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY, RemoteStatus, known
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.redis.replies import elements_of, error_line, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
@@ -34,6 +34,7 @@ from dynomite_mp.replication.log.shards import datacenter_of
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
+from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes, serve_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.commands.wait import Wait
 from dynomite_mp.workers.io.log.service import LogService
@@ -46,6 +47,7 @@ OK, END = b"OK\r\n", b"END\r\n"
 KEYS_A_LINE: Final = 7  # of maximum length; a longer line may close the datastore's connection
 ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
 PAGE_S: Final = 600.0  # the first page waits for a datastore to list all its keys
+LEVELS: Final = {Consistency.DC_ONE: AT_ANY, Consistency.DC_EACH_SAFE_QUORUM: AT_EVERY_DATACENTER}
 FLUSHES_KEPT: Final = 1024
 EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
 WATCHED_MS, RETRY_S = 2000, 1.0  # the first is longer than a tick
@@ -96,7 +98,7 @@ class MemcacheDispatcher:
 
     def serve_log(self, service: LogService) -> None:
         self._service = service
-        self.context.broadcasts.handlers["copies"] = service.copies
+        serve_outboxes(self.context, service)
 
     def attend(self, session: Session, _command_id: int, words: list[bytes]) -> Verdict:
         return self._handlers[words[0].decode()](session, words)
@@ -179,35 +181,34 @@ class MemcacheDispatcher:
         return error_line("not_everywhere")
 
     async def _prepare_flush(self, session: Session | None, number: int) -> bytes:
-        """Wait for the overwrites that reachable nodes have acknowledged, and flush the other datacenters.
+        """Wait for the overwrites that reachable nodes have acknowledged, and flush remote leaders of release 0.3.0.
 
-        A flush cannot be merged into another log. So where one may follow, the items are deleted one by one. Return an
-        error, or empty bytes on success.
+        A remote shard with other tokens lists its keys while its writes wait. So most items are deleted one by one
+        before. Return an error, or empty bytes on success.
         """
         context = self.context
-        end_s = context.loop.time() + FLUSH_S
-        while (
-            not all(await context.broadcasts.ask(OWN_DATACENTER, "is_logged", number)) and context.loop.time() < end_s
-        ):
-            await asyncio.sleep(LOOK_S)
-        if len(context.near) < context.nodes:
+        await drain_outboxes(context)  # a leader drops an earlier set that arrives after the flush
+        if not context.remote:
+            return b""
+        if has_older := any(await context.broadcasts.ask(OWN_NODE, "has_older_peers", True)):
             # This comes first, so that it is likely to arrive before the items that are stored after the reply.
-            # Other datacenters may hold items that this one has evicted.
             if not (times_s := await context.broadcasts.ask(OWN_NODE, "time_in", context.config.datacenter)):
                 return error_line("call_lost")
             until_s, end_s = times_s[0] + FLUSH_S, context.loop.time() + FLUSH_S
             asked = context.whom_to_tell(session), "flush_far_shards", number, context.config.datacenter, until_s
             while not all(await context.broadcasts.ask(*asked)) and context.loop.time() < end_s:
                 await asyncio.sleep(LOOK_S)
-            return await self._delete_each(session)
-        return b""
+        near, remote = ({tuple(node.tokens) for node in side} for side in (context.near, context.remote))
+        return await self._delete_each(session) if has_older or not (near == remote or context.has_one_owner) else b""
 
     async def _flush_by_log(self, session: Session | None, number: int) -> bytes:
-        """Flush every shard of this datacenter at its leader."""
+        """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush."""
         context = self.context
-        while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number)) == [b""]:
+        wanted = LEVELS.get((session or context.config).write_consistency, AT_MAJORITY)
+        level = AT_MAJORITY if any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")) else wanted
+        while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level)) == [b""]:
             await asyncio.sleep(LOOK_S)
-        if said == [error_line("no_majority")] and (session or context.config).write_consistency is Consistency.DC_ONE:
+        if said == [error_line("no_majority")] and wanted == AT_ANY:
             return await self._delete_each(session) or OK
         return said[0] if said else error_line("call_lost")
 
@@ -229,10 +230,12 @@ class MemcacheDispatcher:
             skews_us.append(0)
         return (self._service.wall_us() - median_low(skews_us)) / 1e6
 
-    def _has_older_peers(self) -> bool:
-        """Whether this datacenter has a node of 0.3.0. As a leader, that would never carry out a delayed flush."""
+    def _has_older_peers(self, with_remote: bool = False) -> bool:
+        """Whether there is a node of 0.3.0. As a leader, it carries out no delayed flush and merges none."""
         peers = self._service.node.peers.all.values() if self._service else ()
-        return any(peer.statuses and not (peer.is_current or peer.is_remote) for peer in peers)
+        statuses = (one.remote for peer in peers if with_remote for one in peer.statuses.values() if one.remote)
+        is_near = any(peer.statuses and not (peer.is_current or peer.is_remote) for peer in peers)
+        return is_near or any(known(RemoteStatus, one).first is None for one in statuses)
 
     def _delayed_flush(self, *, only_led: bool = False) -> DelayedFlush | None:
         item = self._delayed_item(only_led=only_led)
@@ -269,7 +272,7 @@ class MemcacheDispatcher:
         self._due = None
 
     def _is_logged(self, number: int) -> bool | None:
-        """Whether the leaders have the overwrites that this node had acknowledged when it first heard of that flush."""
+        """The form of outbox_barrier that a node of release 0.3.0 asks for."""
         if self._service is None:
             return None
         outboxes = self._service.node.outboxes
@@ -281,7 +284,7 @@ class MemcacheDispatcher:
         is_wanted = datacenter != self.context.config.datacenter and now_s is not None and now_s < until_s
         return self._flush_shards(number, only_led=True) if is_wanted else None
 
-    def _flush_shards(self, number: int, *, only_led: bool = False) -> bytes | None:
+    def _flush_shards(self, number: int, level: int = AT_MAJORITY, *, only_led: bool = False) -> bytes | None:
         """Start that flush if it is new. Return nothing until every shard has answered, then OK or an error."""
         if self._service is None:
             return None
@@ -304,7 +307,7 @@ class MemcacheDispatcher:
 
             node.read_clock()
             for name, coordinator in coordinators.items():
-                coordinator.submit(partial(note, name), FLUSH, -1, is_write=True, level=AT_MAJORITY, protocol=0)
+                coordinator.submit(partial(note, name), FLUSH, -1, is_write=True, level=level, protocol=0)
             self._log_path.wake()
         return self._flushes[number].result() if self._flushes[number].done() else b""
 

@@ -263,6 +263,10 @@ class LogService(LogHost):
 
     # ---- what the io worker asks
 
+    @property
+    def member(self) -> str:
+        return self._me
+
     def leads(self, key: bytes, token: int) -> bool:
         shard = self.node.shards[self._map.index_of(token)]
         return not key.startswith(RESERVED) and self.node.coordinators[self._indexes[shard.name]].leader == self._me
@@ -382,7 +386,7 @@ class LogService(LogHost):
         options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes)
         options = options._replace(clock_error_ms=partial(self.clock_error_ms, shard.name))
-        options = options._replace(clock_offset_ms=self.clock_offset_ms)
+        options = options._replace(clock_offset_ms=self.clock_offset_ms, keys_in=partial(keys_in, config))
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")
         return self._kind.datastore(shard.name, self.keys_in(shard), options)

@@ -202,7 +202,7 @@ class MoveService:
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:
         options = StoreOptions(self._context.config.copied_databases, clock_ms=lambda: self.wall_us() // 1000)
-        return self._kind.datastore(name, self.keys_in(ranges), options)
+        return self._kind.datastore(name, self.keys_in(ranges), options._replace(keys_in=self.keys_in))
 
     def connect(self, is_wanted: bool) -> None:
         store, steps = self._context.datastore, self.mover.steps

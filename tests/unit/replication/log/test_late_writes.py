@@ -218,7 +218,8 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
     copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
     later = [Transaction(20, 1, NO_KEYS, {})]
-    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, 0)
+    env = SimpleNamespace(wall_ms=int, limits=SimpleNamespace(silence_ms=500))
+    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, env)
     assert writes == [sets[number] for number in kept]
 
 
@@ -411,7 +412,7 @@ def test_an_earlier_set_of_the_same_outbox_is_no_change_of_an_operand():
     """Its timestamp is an upper bound, so it can exceed that of the BITOP."""
     datastore = replica_of(leader_first(started())[0]).copy.datastore
     target, operand = ((OVERWRITE, 0, (key,), request("SET", key, 4), b"", 0) for key in (b"k", b"o"))
-    histories = KeyHistories(datastore, [target], Acknowledgement(1, 0, 10, 30), True, 0)
+    histories = KeyHistories(datastore, [target], Acknowledgement(1, 0, 10, 30), True, 0, False)
     histories.add(2, 20, None, [(MODIFY, 0, (b"k", b"k", b"o"), request("BITOP", "OR", "k", "k", "o"), b"", 0)])
     histories.add(1, 25, b"", [operand])
     assert histories.merged(set(), 0)[:1] == [target]

@@ -1,0 +1,69 @@
+"""The keys that a merged flush keeps: those whose value was stored after it."""
+
+from bisect import bisect_left
+from typing import Final
+
+from dynomite_mp.datastore.interface import Ranges
+from dynomite_mp.protocol.log.entries import (
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    KEYS,
+    KIND,
+    RESERVED,
+    RESTATE,
+    Entry,
+    Write,
+    entry_of,
+)
+from dynomite_mp.replication.log.history import Scan
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+ROWS_AT_ONCE: Final = 2000
+
+
+class LaterKeys:
+    """`fork`: the flush is an isolated leader's, which had the entries up to that one. None: another datacenter's.
+
+    A copied value has an unknown age, so it keeps no key. In a cache, a miss is better than a flushed value.
+    """
+
+    def __init__(self, copy: LocalCopy, timestamp: int, fork: int | None = None) -> None:
+        assert copy.datastore.flush_rules is not None
+        self.timestamp, self._log, self._rules = timestamp, copy.log, copy.datastore.flush_rules
+        self._is_remote, self._fork = fork is None, fork or 0
+        if fork is None:
+            earlier = bisect_left(range(copy.log.first, copy.log.last + 1), timestamp, key=self._clock_at)
+            fork = copy.log.first + earlier - 1 if earlier else 0
+        self._scan = Scan(fork, fork)
+        self._cursor: bytes | None = None  # in the table of changed keys
+        self._keys: set[bytes] = set()
+
+    def _clock_at(self, seq: int) -> int:
+        return next((entry_of(one).clock for one in self._log.read(seq, 0)), 0)
+
+    def read_some(self) -> bool:
+        """Return whether it has reached the end of the log."""
+        log, scan = self._log, self._scan
+        if scan.seq + 1 < log.first and self._cursor is None:
+            scan.seq, self._cursor = log.first - 1, b""
+        if scan.seq + 1 >= log.first:
+            for entry in scan.next_entries(log):
+                self._note(entry)
+        if self._cursor is not None:
+            rows = log.changes.page(self._cursor, ROWS_AT_ONCE)
+            self._cursor = max(rows) + b"\0" if len(rows) == ROWS_AT_ONCE else None
+            later = (key for key, row in rows.items() if row.seq > self._fork and row.timestamp >= self.timestamp)
+            self._keys.update(key for key in later if not key.startswith(RESERVED))
+        return self._cursor is None and scan.seq >= log.last
+
+    def _note(self, entry: Entry) -> None:
+        for _, _, timestamp, _, writes, source in entry.operations:
+            # Other datacenters know an own write only by the clock of its entry.
+            when = entry.clock if self._is_remote and source != FROM_REMOTE else timestamp
+            note = self._keys.update if when >= self.timestamp else self._keys.difference_update
+            for write in writes if source != FROM_REMOTE_VALUE else ():
+                if write[KIND] != RESTATE and self._rules.is_whole(write):
+                    note(write[KEYS])
+
+    def flush(self, ranges: Ranges = ()) -> Write:
+        return self._rules.flush_except(self._keys, ranges)

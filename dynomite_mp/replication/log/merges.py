@@ -1,0 +1,107 @@
+"""The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from dynomite_mp.datastore.interface import Executor, Job
+from dynomite_mp.protocol.log.entries import AT_QUORUM, KEYS, TIMESTAMP, WRITES, Operation, entry_of
+from dynomite_mp.protocol.log.messages import MERGE, VALUES
+from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.datacenters.origins import Slot, slot
+from dynomite_mp.replication.log.batch import Batch
+from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.history import Merge
+from dynomite_mp.replication.log.later_keys import LaterKeys
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+IDLE_ROUNDS: Final = 30
+MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
+
+
+@dataclass(slots=True)
+class Source:
+    merge: Merge
+    idle_rounds: int = 0
+    flush: tuple[int, LaterKeys] | None = None
+    """With the number of its request."""
+
+
+class Merges:
+    def __init__(self, env: Environment, copy: LocalCopy, executor: Executor, place: int) -> None:
+        self._env, self._copy, self._executor, self._place = env, copy, executor, place
+        self._sources: dict[int, Source] = {}
+
+    def forget_unused(self) -> None:
+        self._sources = {name: one for name, one in self._sources.items() if one.idle_rounds < IDLE_ROUNDS}
+        for source in self._sources.values():
+            source.idle_rounds += 1
+
+    def _source_of(self, request: Request) -> Source:
+        name, content, *_ = request.payload
+        if (source := self._sources.pop(name, None)) is None:
+            self._sources = dict(list(self._sources.items())[-MERGES_KEPT:])
+            first_us = content[0][TIMESTAMP] if request.kind == MERGE else 0
+            memory = self._copy.scratch(), self._env.limits.history_bytes
+            source = Source(Merge(self._copy, *memory, name, request.since, first_us))
+            self._env.host.count("log_incomplete_merges", not source.merge.is_complete)
+        self._sources[name], source.idle_rounds = source, 0
+        return source
+
+    def flush_in(self, request: Request) -> Operation | None:
+        if request.kind != MERGE or self._copy.datastore.flush_rules is None:
+            return None
+        first: Operation = request.payload[1][0]
+        return None if first[WRITES][0][KEYS] else first
+
+    def read_some(self, request: Request) -> bool:
+        """Read a few more of the entries that the request is compared with. Return whether none is left."""
+        source = self._source_of(request)
+        if (flush := self.flush_in(request)) is None:
+            return source.merge.read_some()
+        if source.flush is None or source.flush[0] != request.number:
+            timestamp = min(flush[TIMESTAMP], self._env.wall_us())
+            source.flush = request.number, LaterKeys(self._copy, timestamp, request.since)
+        return source.merge.read_some() & source.flush[1].read_some()
+
+    def note_flush(self, batch: Batch, timestamp: int, source: int) -> None:
+        """Store a flush among the origins, where other datacenters and a hand-over find it without the log."""
+        name = slot(Slot.FLUSH, self._place)
+        batch.origins[name] = max(timestamp, self._copy.origins.get(name, 0) + 1)
+        if source != AT_QUORUM:
+            batch.origins[slot(Slot.FLUSH, self._place, 1)] = self._copy.log.last + 1
+
+    def add(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+        number, (source, *payload) = request.number, request.payload
+        merge = self._source_of(request).merge
+        wanted = batch.wanted[number] = []
+        if request.kind == VALUES:
+            writes, timestamps, *if_absent = payload
+            if any(if_absent):
+                timestamps = dict.fromkeys((yield from self._copy.datastore.missing(list(timestamps))), 0)
+            yield from merge.look_up(timestamps)
+            self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
+            for key, timestamp in timestamps.items():
+                if own := merge.winning([write for write in writes if write[KEYS][0] == key], {key: timestamp}):
+                    batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
+        else:
+            operations, present = payload
+            yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
+            for operation in (one for one in operations if not merge.has(one)):
+                if operation is operations[0] and self.flush_in(request):
+                    self._add_flush(batch, request, operation)
+                    continue
+                writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
+                wanted += keys
+                head: tuple[int, int, int, bytes | None] = operation[:4]
+                batch.add(self._executor.prepare_writes(writes), *head, source)
+            self._env.host.count("log_merged_writes", len(operations))
+        batch.origins[origin] = number
+
+    def _add_flush(self, batch: Batch, request: Request, operation: Operation) -> None:
+        source, (origin, number, _, reply, _, _) = self._source_of(request), operation
+        assert source.flush is not None and not batch.works
+        (_, later), source.flush, name = source.flush, None, request.payload[0]
+        batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
+        shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
+        self.note_flush(batch, max([later.timestamp, *shared]), AT_QUORUM)
+        batch.has_commands = True
