@@ -183,7 +183,9 @@ class LaterWrites:
         `has_links`: `later` has every write of the linked keys.
         """
         now_ms = env.wall_ms()
-        is_stranded = now_ms - acknowledged.latest_us // 1000 >= env.limits.silence_ms
+        age_ms = now_ms - acknowledged.latest_us // 1000
+        # A node that has crashed is unreachable at once, and can be back before `silence_ms` has passed.
+        is_stranded = age_ms >= min(env.limits.silence_ms, env.now_ms - env.peers.reachable_since_ms)
         if not (has_links or is_stranded) and losing.issuperset(write[KEYS][0] for write in writes):
             return []
         histories = KeyHistories(self._copy.datastore, writes, acknowledged, has_links, now_ms, is_stranded)

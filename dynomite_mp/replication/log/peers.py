@@ -91,6 +91,8 @@ class Peers:
             self.all[member] = Peer(is_remote, silence_ms, [shard.name for shard in own], replicas)
         self.routes: dict[str, str] = {}
         """For each node that this one hears and is heard by: the node to which its frames are sent."""
+        self.reachable_since_ms = -math.inf
+        """When a node of this datacenter last became reachable or unreachable."""
         self.hears: tuple[str, ...] = ()
         self.hears_directly: tuple[str, ...] = ()
         self.suspects: dict[str, float] = {}
@@ -189,7 +191,10 @@ class Peers:
         has_changed = before != (self.hears, self.hears_directly)
         if has_changed or self._has_changed:
             self._has_changed = False
+            reached = self.routes.keys()
             self._find_routes()
+            if any(not self.all[one].is_remote for one in reached ^ self.routes.keys()):
+                self.reachable_since_ms = now_ms
         return has_changed
 
     def _find_routes(self) -> None:

@@ -18,6 +18,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.key_events import KeyEvents, sets_flags
+from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.links.store_stream import READ_BYTES, open_store
 
@@ -87,6 +88,8 @@ class Administration:
         context, migration = self._context, migration_of(words)
         is_in_steps = not (context.is_alone or migration.is_copy)
         keys = [named(session.database, key) for key in migration.keys]
+        if keys and not await drain_outboxes(context, keys[0]):  # all keys are in one shard
+            return error_line("no_leader")
         asked = request(*(as_copy(words) if is_in_steps else words))
         reply = await context.send_transaction(session, keys, transactions.READ, [asked])
         if (

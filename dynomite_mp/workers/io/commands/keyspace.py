@@ -27,6 +27,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
 from dynomite_mp.workers.io.commands.context import LEADER_LOST, CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.key_transfer import KeyTransfer
+from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
 from dynomite_mp.workers.io.service_watch import ServiceWatch
 from dynomite_mp.workers.links.security import SECURITY
@@ -108,6 +109,8 @@ class Keyspace:
         return LEADER_LOST if reply == OK_LINE and await self._context.confirm_reads(reader) else reply
 
     async def _clear_all(self, session: Session) -> bytes:
+        if not await drain_outboxes(self._context):
+            return error_line("no_leader")
         databases = await self._context.ask_all("databases", 2, 0, [])
         if is_error(databases):
             return databases
@@ -132,6 +135,8 @@ class Keyspace:
     async def _delete_each(self, session: Session, database: int) -> bytes:
         """Delete the keys of some pages while the next page is read. No delete is running when this returns."""
         context, cursor, reply = self._context, b"", OK_LINE
+        if not await drain_outboxes(context, anchor(database) if database else None):
+            return error_line("no_leader")
         deleting: deque[asyncio.Future[bytes]] = deque()
         deleted: set[bytes] = set()  # the replies
         while cursor != b"0" and not is_error(reply):

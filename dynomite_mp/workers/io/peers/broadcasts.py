@@ -94,6 +94,14 @@ class Broadcasts:
         self._unsent.setdefault(whom, []).append(((verb, *args), answers, future))
         return future
 
+    def ask_patiently(self, place: str, verb: str, *args: Any) -> asyncio.Future[list[Any]]:
+        """Like `ask` for one other node, however long its answer takes. The node may run the handler twice."""
+        future: asyncio.Future[list[Any]] = self._loop.create_future()
+        call = (verb, *args)
+        self._relay.forward(place, msgpack.packb([call]), partial(_share_out, [(call, [], future)]))
+        self._path.command_path.make_way()
+        return future
+
     def _send(self) -> None:
         unsent, self._unsent = self._unsent, {}
         for whom, asked in unsent.items():

@@ -218,7 +218,8 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
     copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
     later = [Transaction(20, 1, NO_KEYS, {})]
-    env = SimpleNamespace(wall_ms=int, limits=SimpleNamespace(silence_ms=500))
+    peers = SimpleNamespace(reachable_since_ms=0)
+    env = SimpleNamespace(wall_ms=int, now_ms=1000, peers=peers, limits=SimpleNamespace(silence_ms=500))
     writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, env)
     assert writes == [sets[number] for number in kept]
 
