@@ -187,6 +187,8 @@ class Status(NamedTuple):
     """It reads values for another replica, and their size explains the time that this has taken."""
     may_have_evicted: bool | None = None
     """Its datastore evicts, or may still lack keys that were evicted. None: unknown, as of a node of 0.3.0."""
+    terms: Sequence[tuple[int, int]] = ()
+    """Of a leader: the last terms of its log with their first entries, its own included."""
 
     @property
     def role(self) -> Role:

@@ -310,6 +310,8 @@ class Coordinator:
         if status.may_repeat and status.term != self._term:
             for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
                 self._give_up(pending)
+        if status.term != self._term:
+            self.outbox.note_leader(status)
         self._term = status.term
         stream.set_leader(leader, status.term)
         self._set_in_sync(status.in_sync)

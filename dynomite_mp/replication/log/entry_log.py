@@ -40,6 +40,7 @@ Terms = list[tuple[int, int]]
 """Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
 TERMS_KEPT: Final = 64
+TERMS_IN_STATUS: Final = 8
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
@@ -51,6 +52,16 @@ def may_write_any_key(entry: Entry) -> bool:
         if writes.has_keyless if type(writes) is Writes else not all(map(KEYS_OF, writes)):
             return True
     return False
+
+
+def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
+    """Return the last entry of a log with these terms that can have been committed at that position."""
+    epoch, seq = seen
+    for term, first in reversed(terms):
+        if role_of(term) is Role.LEADER and term <= epoch:
+            break
+        seq = min(seq, first - 1)
+    return seq
 
 
 class EntryLog:
@@ -105,6 +116,10 @@ class EntryLog:
             if first <= seq:
                 return term
         return 0
+
+    def last_terms(self, own: int) -> Terms:
+        """Return Status.terms for the leader of term `own`, which may have made no entry yet."""
+        return self.terms[-TERMS_IN_STATUS:] + ([] if self.term == own else [(own, self.last + 1)])
 
     def position_at(self, seq: int) -> Position:
         """Of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do not count."""
@@ -165,6 +180,19 @@ class EntryLog:
     def reset(self, terms: Sequence[tuple[int, int]], last: int) -> None:
         """Drops all entries and continues behind `last`."""
         self.changes.reset(0)
+        self._drop_entries(terms, last)
+
+    def rebase(self, term: int, *, keeps_table: bool) -> None:
+        """Drop all entries, and skip one of that term, which stands for unknown writes of any key. Those writes were
+        never acknowledged, so they get no timestamp, and no late write loses to them."""
+        seq, flush = self.last + 1, self.changes.get([ALL_KEYS]).get(ALL_KEYS)
+        if keeps_table and self.changes.span[1] == self.last:
+            self.changes.add(seq, {ALL_KEYS: Change(seq, flush.timestamp if flush else 0)})
+        else:
+            self.changes.reset(0)
+        self._drop_entries([*self.terms, (term, seq)], seq)
+
+    def _drop_entries(self, terms: Sequence[tuple[int, int]], last: int) -> None:
         self._cut(self._records.reset, 0)
         self.terms = [(term, first) for term, first in terms if first <= last]
         self._save(self.terms)
@@ -217,6 +245,12 @@ class EntryLog:
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
         return changes.span[1] >= until
+
+    def index_recent(self, most_bytes: int) -> bool:
+        """Like `index` for the whole log. If more than `most_bytes` are left to read, the older entries are removed."""
+        if self.first <= self.last and self.changes.span[1] + 1 < (first := self._records.first_within(most_bytes)):
+            self._records.trim(first, 0, UNLIMITED)
+        return self.index(self.last)
 
     def _rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
         """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""

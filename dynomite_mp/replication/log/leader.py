@@ -28,7 +28,6 @@ from dynomite_mp.protocol.log.messages import (
     Held,
     Inquiry,
     LogInfo,
-    Remains,
     Replies,
     Requests,
     Role,
@@ -48,6 +47,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
+from dynomite_mp.replication.log.rebase import rebase
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 log = logging.getLogger("dynomite_mp.io")
@@ -182,8 +182,9 @@ class Leader:
             yield from copy.read_origins()
         if self.is_elected:
             has_lost_position = not copy.has_position
-            if has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST:
-                yield from self._rebase()
+            needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST
+            if needs_rebase and not (yield from rebase(self._env, copy, self._source)):
+                return
             if self.exchange is not None:
                 yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)
             yield from self._restate()
@@ -199,20 +200,6 @@ class Leader:
             self.on_follow(member)
         self._env.has_update = True
         self._advance()
-
-    def _rebase(self) -> Job[None]:
-        """Makes the datastore's keys the truth. No log leads to them, so every follower needs a full sync."""
-        copy = self._copy
-        log.warning("shard %s: the log starts anew from this node's datastore", self._name)
-        if not copy.has_position:  # so the other datacenters send all their keys
-            copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
-            copy.origins |= {} if self.exchange is None else {RESET: self._env.host.nonce()}
-        self._source.end_scans()
-        copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
-        yield from copy.save()
-        copy.log.reset([*copy.log.terms, (-self._env.host.nonce(), copy.log.last + 1)], copy.log.last + 1)
-        copy.contents = Contents.EXACT
-        yield from copy.save()
 
     def _accept_expiry(self) -> Job[None]:
         """No reachable replica has the keys that expired early here. The followers compare theirs with these."""

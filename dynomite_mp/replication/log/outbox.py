@@ -6,7 +6,9 @@ A process that starts sends what its predecessors have left in the file, before 
 
 Invariants:
 - an overwrite is in the file and on its way to the leader before its client gets the reply;
-- its timestamp and the uncertainty bound the leader's clock at that reply; see history.Acknowledgement;
+- its timestamp and the uncertainty bound the leader's clock at that reply; see overwrites.Acknowledgement;
+- its `since` counts in the log of the leader that gets it. An isolated leader, or one of an unclean election, may have
+  given the sequence numbers that the coordinator had seen to later writes;
 - it sets a deadline only while all reachable clocks agree, because a leader with another clock may execute the write.
 """
 
@@ -17,9 +19,10 @@ from itertools import chain
 from typing import Any, Final
 
 from dynomite_mp.protocol.log.entries import DEADLINE, unpack
-from dynomite_mp.protocol.log.messages import AT_ANY, BLIND
+from dynomite_mp.protocol.log.messages import AT_ANY, BLIND, Status
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.slices import Strings, Writes
+from dynomite_mp.replication.log.entry_log import shared_through
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.ports import Records
@@ -49,7 +52,7 @@ class Outbox:
         """The overwrites of this turn."""
         self._logged: list[Pending] = []  # runs whose clients are about to get their replies
         self._unconfirmed: deque[Pending] = deque()  # oldest first
-        self._size_bytes = self._writes = 0
+        self._size_bytes = self._writes = self._epoch = 0
         self._trimmed_ms = 0.0
         outboxes.shards.append(self)
 
@@ -63,9 +66,18 @@ class Outbox:
             number = max(number + len(records), self._records.first)  # behind a damaged record, which was reported
             for origin, requests in map(unpack, records):
                 stream = streams.setdefault(origin, Stream(self._env, self._shard, origin, lambda *_: None))
-                for own, kind, level, protocol, payload, since, timestamp in requests:
-                    stream.take(Pending(kind, level, protocol, payload, since=since, timestamp=timestamp, number=own))
+                for own, kind, level, protocol, payload, seen, timestamp in requests:
+                    run = Pending(kind, level, protocol, payload, timestamp=timestamp, number=own)
+                    run.seen, run.since = (None, seen) if isinstance(seen, int) else (seen, seen[1])  # int: 0.3.0
+                    stream.take(run)
         return list(streams.values())
+
+    def note_leader(self, status: Status) -> None:
+        """To be called before anything is sent to a new leader."""
+        self._epoch = max(status.term, status.commit[0])
+        for run in self.runs():
+            if run.seen is not None:
+                run.since = shared_through(status.terms, run.seen)
 
     # ---- what it holds
 
@@ -117,6 +129,7 @@ class Outbox:
             self._outboxes.serial += 1
             run = self.run = Pending(BLIND, AT_ANY, 0, Writes())
             run.since, run.timestamp, run.barrier = since, timestamp, self._outboxes.serial
+            run.seen = self._epoch, since
             self._stream.take(run)
             self._unconfirmed.append(run)
         self._outboxes.tokens.add(run.payload, writes)
@@ -140,8 +153,9 @@ class Outbox:
         if self._stream.leader:  # no earlier than the last of them has come
             run.timestamp = max(run.timestamp, self._leader_time_us())
             run.protocol = self._uncertainty_us(run.timestamp)
+        stored = run.number, run.kind, run.level, run.protocol, run.payload, run.seen, run.timestamp
         try:
-            self._records.append([pack((self._stream.origin, [run.request()]))])
+            self._records.append([pack((self._stream.origin, [stored]))])
             self._logged.append(run)
         except OSError as failure:  # they are answered when the leader has them
             log.error("shard %s: the outbox cannot be written: %s", self._shard, failure.strerror)

@@ -127,6 +127,7 @@ class Replica(Jobs):
             remote=role.exchange.status() if role.exchange else None,
             admitted=role.admission.member,
             may_repeat=role.may_repeat,
+            terms=copy.log.last_terms(role.term),
         )
 
     @property

@@ -12,7 +12,7 @@ cdef object Requests
 @cython.final
 cdef class Pending:
     cdef public int kind, level, interruptions
-    cdef public object protocol, payload, since, timestamp, number, then
+    cdef public object protocol, payload, since, seen, timestamp, number, then
     cdef public list askers
     cdef public int64_t size_bytes, barrier
     cdef public double deadline_ms

@@ -5,6 +5,7 @@ the clock jumps. An elected leader then restates the keys. An isolated leader ha
 such an overwrite again, as a late one. Other requests get "outcome unknown".
 
 A hand-over omits restated values. Until those commit, a leader logs such an overwrite without executing it again.
+So does a leader that has rebased its log. It omits the keys that its table of changed keys shows to be written later.
 
 Invariant: a leader confirms an overwrite only if it is committed or would be handed over. The outbox then forgets it.
 """
@@ -12,10 +13,11 @@ Invariant: a leader confirms an overwrite only if it is committed or would be ha
 from collections.abc import Collection
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import CANCELLED, KIND, RESTATE, WRITES, Write, entry_of
+from dynomite_mp.protocol.log.entries import CANCELLED, KEYS, KIND, RESTATE, WRITES, Write, entry_of
 from dynomite_mp.protocol.log.messages import BLIND, Role, role_of
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.protocol.log.records import Asked
+from dynomite_mp.protocol.log.records import Asked, Request
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
@@ -50,16 +52,26 @@ class UnloggedOverwrites:
         if request.number not in self._restated[origin]:
             return []
         self._restated[origin] = range(request.number + 1, self._restated[origin].stop)
-        return [(CANCELLED, 0, (), b"", pack(request.payload), 0)]
+        writes = request.payload if request.since + 1 >= self._copy.log.first else self._not_overtaken(request)
+        return [(CANCELLED, 0, (), b"", pack(writes), 0)] if writes else []
+
+    def _not_overtaken(self, request: Request) -> list[Write]:
+        """The dropped entries may have had this request, and a hand-over must not undo the writes behind it."""
+        changes = self._copy.log.changes.get([ALL_KEYS, *(write[KEYS][0] for write in request.payload)])
+        earliest_us = request.timestamp - request.protocol
+        later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= earliest_us}
+        return [write for write in request.payload if later.isdisjoint((ALL_KEYS, write[KEYS][0]))]
 
     def _only_restated(self, origin: int, since: int) -> Job[range]:
         """Only the first entry of an epoch claims requests that the log lacks."""
         log, claims = self._copy.log, {}
         firsts = [seq for term, seq in log.terms if role_of(term) is Role.LEADER and seq > self._copy.commit]
+        is_rebased = log.first in firsts and log.term_at(log.first - 1) < 0 and log.known_after <= since
         for entry in (entry_of(packed) for seq in firsts for packed in log.read(seq, 0)):
-            if any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
+            if is_rebased or any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
                 claims[entry.seq] = entry.origins.get(origin, 0)
         logged = (yield from self._last_logged(origin, since, firsts)) if claims else None
+        logged = 0 if logged is None and claims and is_rebased else logged
         return range(0) if logged is None else range(logged + 1, max(claims.values()) + 1)
 
     def _last_logged(self, origin: int, since: int, skipped: Collection[int] = ()) -> Job[int | None]:

@@ -165,6 +165,14 @@ def test_a_rack_that_is_filled_gets_the_function_libraries(writes):
         assert stored(victim, "FCALL", "one", 0) == 1 and figures(victim)["log_full_syncs"] == writes
 
 
+def test_a_library_that_only_one_datastore_has_reaches_the_others_without_a_call():
+    with log_stage(datastore_persistence="aof_everysec", **PATIENT) as stage:
+        *others, holder = leader_first(stage.cluster)
+        assert stored(holder, "FUNCTION", "LOAD", LIBRARY) == b"lib"
+        holder.restart()
+        wait_for(lambda: all(stored(node, "FUNCTION", "LIST") for node in others), 30, "the library")
+
+
 def test_a_sync_that_fills_the_datastore_copies_the_function_libraries():
     with log_stage(**PATIENT) as stage:
         *others, victim = leader_first(stage.cluster)

@@ -84,7 +84,7 @@ class Dispatcher:
         self._execution = Execution(context, self._channels, watches, store, self._blocked.woken)
         self._events = KeyEvents(context, store)
         self._evictions = Evictions(context, path.log, self._events, store)
-        self._functions = Functions(context, data_dir)
+        self._functions = Functions(context, watch, data_dir)
         self._newer = NewerCommands(context)
         self._replicas = Wait(context)
         self._tracked = TrackedClients(context, sessions, store)

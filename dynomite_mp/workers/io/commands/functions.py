@@ -3,6 +3,9 @@
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
 that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
 datastore's functions that is at most a second old.
+
+A datastore may have libraries that no client has loaded through the cluster. Its node shares those too, because a full
+sync copies only the libraries of its source, which may lack them.
 """
 
 import asyncio
@@ -20,6 +23,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.commands.cluster_values import ClusterValues
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.sessions import Session
+from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -27,13 +31,14 @@ LISTING: Final = b"FUNCTION", b"LIST", b"WITHCODE"
 
 
 class Functions:
-    def __init__(self, context: CommandContext, data_dir: Path | None) -> None:
+    def __init__(self, context: CommandContext, watch: ServiceWatch, data_dir: Path | None) -> None:
         self._context = context
+        self._watch = watch
         self._libraries = ClusterValues(context, "libraries", self._load, data_dir and data_dir / LIBRARIES_FILE)
         self._turn = asyncio.Lock()
         self._unloaded = set(self._libraries.names)  # libraries whose last change the datastore may have missed
         self._refused: set[bytes] = set()  # another library may have their functions until its own change arrives
-        self._has_looked = self._is_in_doubt = False
+        self._has_listed = self._has_looked = self._is_in_doubt = False
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
         context.broadcasts.handlers["other_functions"] = self._outdate
@@ -41,13 +46,19 @@ class Functions:
 
     def tick(self) -> None:
         self._libraries.tick()
-        if self._context.has_moved and not self._has_looked:  # a single node has told nobody of its libraries
+        if not self._has_listed and self._may_share:
             self._context.spawn(self.learn())
         if self.is_known:
             self._outdate()
         if self._is_in_doubt:
             self._context.spawn(self._reconcile())
         self._load_missed()
+
+    @property
+    def _may_share(self) -> bool:
+        """A datastore that has not caught up may be foreign, or have outdated libraries."""
+        context, path = self._context, self._context.command_path
+        return context.has_moved or (path.is_logged and path.is_first_worker and not self._watch.outlook.is_behind)
 
     def on_new_datastore(self) -> None:
         self._unloaded.update(self._libraries.names)
@@ -100,6 +111,7 @@ class Functions:
 
     async def _look(self) -> None:
         listed = await self._listed()
+        self._has_listed |= not fate(listed) & Fate.OPEN
         if is_error(listed):
             return
         self._functions = functions_in(listed)
