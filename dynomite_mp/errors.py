@@ -379,6 +379,12 @@ _LATER: tuple[Row, ...] = (
         "-ERR dynomite-mp: outcome unknown: another client changed the key while MOVE copied it; "
         "read it in both databases, because the copy was kept",
     ),
+    (
+        "outboxes_pending",
+        "-ERR dynomite-mp: timed out waiting for earlier SETs to reach their leader, and nothing was executed; "
+        "see dynomite-mp status",
+        NOT_YET,
+    ),
 )
 
 

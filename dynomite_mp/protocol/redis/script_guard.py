@@ -90,6 +90,7 @@ local redis = (function(real, db, reserved)
 end)(redis, %d, '%b') local server = redis;
 """.split()
 )
+BY_KEY_START: Final = BY_KEY.partition(b"%")[0]
 BY_DATABASE: Final = b" ".join(
     b"""
 local redis = (function(real, db, databases)
@@ -197,6 +198,11 @@ def flushing_by_key(text: bytes, database: int) -> bytes:
     """Return the script with flushes that delete each key. `text` may have the guard, which then decides first."""
     error = WIRE_ERRORS["script_swaps_databases"].text[1:].encode()
     return _behind(BY_KEY % (error, database, lua_text(RESERVED)), text)
+
+
+def flushes_by_key(text: bytes) -> bool:
+    """Return whether a script, or the request that carries it, comes from `flushing_by_key`."""
+    return BY_KEY_START in text
 
 
 def flushing_by_database(text: bytes, args: Sequence[bytes], database: int, databases: int) -> bytes:

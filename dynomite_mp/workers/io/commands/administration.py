@@ -89,7 +89,7 @@ class Administration:
         is_in_steps = not (context.is_alone or migration.is_copy)
         keys = [named(session.database, key) for key in migration.keys]
         if keys and not await drain_outboxes(context, keys[0]):  # all keys are in one shard
-            return error_line("no_leader")
+            return error_line("outboxes_pending")
         asked = request(*(as_copy(words) if is_in_steps else words))
         reply = await context.send_transaction(session, keys, transactions.READ, [asked])
         if (
@@ -97,7 +97,7 @@ class Administration:
             and reply == OK_LINE
             and is_error(refusal := await context.ask(session, b"DEL", *migration.keys))
         ):
-            return refusal
+            return transactions.error_of_parts([reply, refusal])
         return reply
 
     async def _configure(self, session: Session, words: list[bytes]) -> bytes:

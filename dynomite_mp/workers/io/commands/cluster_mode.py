@@ -37,7 +37,9 @@ from dynomite_mp.workers.io.service_watch import OUTSIDE, STARTING, ServiceWatch
 
 RACK_HINT: Final = b"rack="  # prefix of a client's name
 PAGE_KEYS: Final = 1000
-NOT_EXECUTED: Final = frozenset(map(error_line, ("no_leader", "no_majority", "state_forbids", "keys_incomplete")))
+NOT_EXECUTED: Final = frozenset(
+    map(error_line, ("no_leader", "no_majority", "state_forbids", "keys_incomplete", "outboxes_pending"))
+)
 
 
 class ClusterCommands:

@@ -132,7 +132,7 @@ class KeyTransfer:
     async def _await_outboxes(self, database: int, target: bytes) -> None:
         names = named(self._session.database, self._key), named(database, target)
         if not all(await asyncio.gather(*(drain_outboxes(self._context, name) for name in names))):
-            raise Refused(error_line("no_leader"))
+            raise Refused(error_line("outboxes_pending"))
 
     async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bool:
         if (value := await self._source.read()) is None:

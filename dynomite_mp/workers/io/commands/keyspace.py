@@ -110,7 +110,7 @@ class Keyspace:
 
     async def _clear_all(self, session: Session) -> bytes:
         if not await drain_outboxes(self._context):
-            return error_line("no_leader")
+            return error_line("outboxes_pending")
         databases = await self._context.ask_all("databases", 2, 0, [])
         if is_error(databases):
             return databases
@@ -136,7 +136,7 @@ class Keyspace:
         """Delete the keys of some pages while the next page is read. No delete is running when this returns."""
         context, cursor, reply = self._context, b"", OK_LINE
         if not await drain_outboxes(context, anchor(database) if database else None):
-            return error_line("no_leader")
+            return error_line("outboxes_pending")
         deleting: deque[asyncio.Future[bytes]] = deque()
         deleted: set[bytes] = set()  # the replies
         while cursor != b"0" and not is_error(reply):

@@ -20,6 +20,7 @@ from dynomite_mp.protocol.redis.replies import elements_of, encode_reply, error_
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import (
     NAMES,
+    flushes_by_key,
     flushing_by_database,
     flushing_by_key,
     guarded,
@@ -32,6 +33,7 @@ from dynomite_mp.protocol.redis.script_notes import CACHED_BYTES, name_of, says_
 from dynomite_mp.protocol.redis.shown_words import shortened
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Instead, Later, Verdict
 from dynomite_mp.workers.io.commands.functions import Functions
+from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.service_watch import ServiceWatch
 from dynomite_mp.workers.links.security import SECURITY
@@ -213,7 +215,26 @@ class Scripts:
         words = self._replacing(session, words, await self.with_text(words), session.database)
         return await self._context.reply_by(session, self._run(session, words) or Instead(request(*words)))
 
+    def needs_outboxes(self, text: bytes) -> bool:
+        """Return whether a guarded script or its request may flush key by key, which misses a new key in an outbox."""
+        return bool(self._context.remote) and flushes_by_key(text)
+
+    async def await_outboxes(self, database: int) -> bytes:
+        """Return an error, or empty bytes on success."""
+        is_drained = await drain_outboxes(self._context, anchor(database) if database else None)
+        return b"" if is_drained else error_line("outboxes_pending")
+
     def _run(self, session: Session, words: list[bytes]) -> Later | Instead | None:
+        if self.needs_outboxes(words[1]):
+            return Later(self._run_after_outboxes(session, words))
+        return self._route(session, words)
+
+    async def _run_after_outboxes(self, session: Session, words: list[bytes]) -> bytes:
+        if refusal := await self.await_outboxes(session.database):
+            return refusal
+        return await self._context.reply_by(session, self._route(session, words) or Instead(request(*words)))
+
+    def _route(self, session: Session, words: list[bytes]) -> Later | Instead | None:
         """Return a verdict that runs the script as a transaction, or None if it can be sent as it is.
 
         A transaction is needed if the script carries its user's permissions, or if its keys cannot route it. That is so

@@ -207,7 +207,8 @@ class Transactions:
             if row.name in transactions.MESSAGES:
                 messages[place] = words
             elif row.resp3_shape == "script" and (whole := self._scripts.with_known_text(words)):
-                if is_error(asked := self._scripts.for_transaction(session, words, whole, session.database)):
+                asked = self._scripts.for_transaction(session, words, whole, session.database)
+                if is_error(asked) or self._scripts.needs_outboxes(asked):
                     return None
                 keys |= dict.fromkeys(frame_keys(request(*whole)).keys or [anchor(0)])
                 requests.append(asked)
@@ -268,10 +269,10 @@ class Transactions:
                 self._scripts.keep(words[1 if row.name == "eval" else 2])
             asked = request(*(whole := await self._scripts.with_text(words)))
             names = self._names_of(row, asked, database)
-            if row.resp3_shape == "script" and is_error(
-                asked := self._scripts.for_transaction(session, words, whole, database)
-            ):
-                return asked
+            if row.resp3_shape == "script":
+                asked = await self._script(session, words, whole, database)
+                if is_error(asked):
+                    return asked
             if names is None:
                 of_all_keys = of_all_keys or (words[0] if row.name in OF_ALL_KEYS else b"")
                 continue
@@ -292,6 +293,13 @@ class Transactions:
         if len(parts) > 1 and self._context.config.transactions is not enums.Transactions.SPLIT:
             return error_line("transaction_spans_nodes")
         return b""
+
+    async def _script(self, session: Session, words: list[bytes], whole: list[bytes], database: int) -> bytes:
+        """Return a script's request once it may be sent, or an error."""
+        asked = self._scripts.for_transaction(session, words, whole, database)
+        if self._scripts.needs_outboxes(asked):
+            return await self._scripts.await_outboxes(database) or asked
+        return asked
 
     def _within_databases(
         self, row: Command, words: list[bytes], command: tuple[Place, int, bytes]
