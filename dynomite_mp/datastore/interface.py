@@ -126,7 +126,8 @@ class Conflicts(Protocol):
         """Takes the key's next write in the leader's log. `is_merged`: it came from the other side."""
 
     def outdate(self, timestamp: int, write: Write) -> None:
-        """Takes a write that the other side has seen, and forgets the concurrent writes that it has replaced."""
+        """Takes a write that the other side has seen, and forgets the concurrent writes that it has replaced.
+        With FlushRules, that may be the last flush of either side, again and again."""
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies.
@@ -154,6 +155,9 @@ class FlushRules(Protocol):
 
     def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
         """Return a flush that keeps those keys. With `ranges`, it keeps the keys of all other tokens too."""
+
+    def finish_flush(self) -> Job[None]:
+        """Delete what an interrupted flush has left. The caller ends the transaction with `save`."""
 
 
 class Datastore(Protocol):

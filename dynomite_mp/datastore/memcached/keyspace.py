@@ -52,6 +52,10 @@ class Keyspace:
         """A follower of release 0.3.0 keeps nothing, as if it had evicted those items."""
         return OVERWRITE, 0, (), FLUSH, pack((sorted(kept), ranges)) if kept or ranges else b"", 0
 
+    def finish_flush(self) -> Job[None]:
+        """The keys that it was to keep are unknown. They may become misses, but a delayed flush must not be lost."""
+        return self.flush(self.flush_except([KEY]))
+
     def flush(self, write: Write) -> Job[None]:
         """Delete the shard's items, within the transaction that is under way.
 

@@ -10,7 +10,7 @@ An add of the leader's side also wins over an earlier deletion, expiry or stale 
 replaces the added one, because it would have made the add fail. If the other side's item was deleted or had expired
 before the add, the add is replayed, which undoes the earlier whole items and increments.
 A change that finds no item asks for the sender's item, unless the leader's side has outdated that.
-Once a merged write has replaced the item, the writes that it has replaced conflict with no later one.
+Once a flush or a merged write has replaced the item, the writes that it has replaced conflict with no later one.
 
 docs/memcached.md states the rules for users.
 """
@@ -28,7 +28,6 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     REPLAY,
     RESTATE,
-    UNLESS_FLUSHED,
     Write,
 )
 from dynomite_mp.protocol.memcache.items import put
@@ -99,7 +98,7 @@ class ItemConflicts:
         if is_renewed and (item := stored_item(words_in(command))):  # its first expiry time may have passed
             command = put(keys[0], item._replace(expiry=0))
         self.outdate(timestamp, removal)
-        return [removal, (REPLAY, database, keys, command, UNLESS_FLUSHED, 0), *(one for _, one in self._changes)]
+        return [removal, (REPLAY, database, keys, command, b"", 0), *(one for _, one in self._changes)]
 
     def _loses_to_add(self, timestamp: int, name: bytes) -> bool:
         may_lose = name in MARKS or (name == b"mc:delete" and not self._has_earlier_increment)
@@ -110,7 +109,13 @@ class ItemConflicts:
         return self._is_stored or (self._is_written and self._expiry_set != NEVER and not _changes_expiry(change))
 
     def outdate(self, timestamp: int, write: Write) -> None:
-        _, _, _, command, increment, _ = write
+        _, _, keys, command, increment, _ = write
+        if not keys:
+            if timestamp > self._stored:
+                self._is_added = self._is_deleted = self._is_stored = False
+                self._is_written &= self._last >= timestamp
+                self._add = b""
+            return
         if timestamp >= self._stored:
             self._add = b""
         elif self._precedes_add(timestamp) and words_in(command)[0] == b"mc:delete":  # the add is replayed after it

@@ -37,8 +37,6 @@ REMINDER: Final = RESERVED + b"reminder:"
 """Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
 KEPT: Final = RESERVED + b"kept:"
 """Begins the reply of a REPLAY with which memcached keeps writes for a hand-over. See `is_kept`."""
-UNLESS_FLUSHED: Final = RESERVED + b"unless flushed"
-"""The reply of a REPLAY that would undo a later flush, which a key's merge rules do not see. It is not logged."""
 
 Write = tuple[int, int, tuple[bytes, ...], bytes, bytes, int]
 """Writes and operations are plain tuples, because msgpack decodes those in C. Constants name their fields."""

@@ -12,7 +12,7 @@ from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, PUBLISHED, REMINDER, REPLAY,
-    UNLESS_FLUSHED, reminder_of,
+    reminder_of,
 )
 
 OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
@@ -127,14 +127,14 @@ cdef class Merger:
             found = window.concurrent(entry.origin, entry.seen, label, self.new)
             window.read(entry.origin, found, ALL_WRITES)
             found.uses += 1
+            if self.window.last_flush is not None:
+                found.conflicts.outdate(*self.window.last_flush)
             rival = None if kind == EXPECT else rival_of(found, label)
             self.recall(entry.clock, write, found, is_expiry)
             if kind == MODIFY and not is_expiry and (passed or window.lifetime.first_deadline <= self.now_ms * 1000):
                 merged = self.dropped(entry, write, passed)
         if merged is None and kind != REPLAY:
             merged = (self.new() if found is None else found.conflicts).merge(entry.clock, write, passed, self.now_ms)
-            if merged and found is not None and self.window.emptied:
-                merged = [one for one in merged if one[EXPECTED] != UNLESS_FLUSHED or not self.is_flushed(one, found)]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.note_conflict(key, self.window.kind(write), outcome_of(merged))
         if key not in self.expected:
@@ -148,11 +148,6 @@ cdef class Merger:
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
-
-    cdef bint is_flushed(self, tuple write, Concurrent found) except -1:
-        """Whether this datacenter has flushed the key after the last concurrent write of it."""
-        timestamp = self.window.emptied.get(write[DATABASE])
-        return timestamp is not None and found.conflicts.merge_value(timestamp + 1)
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value

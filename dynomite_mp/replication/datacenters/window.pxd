@@ -53,7 +53,7 @@ cdef class Window:
     cdef bint has_third
     cdef readonly dict keys
     cdef readonly set expired       # keys with a merge after a deadline; `read` must not skip their lifetimes
-    cdef dict emptied               # by database, the timestamp of its last flush or swap
+    cdef tuple last_flush           # of a cache: its timestamp and its write
     cdef object order               # all Items, unless it is on disk
     cdef public int64_t since
     cdef readonly int64_t until     # the entries behind `since` up to `until` have been read

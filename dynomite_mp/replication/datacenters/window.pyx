@@ -164,7 +164,7 @@ cdef class Window:
     def __init__(self, copy, bint has_third, int64_t since, scratch=None):
         self.copy, self.has_third, self.scratch = copy, has_third, scratch
         self.label, self.kind = copy.datastore.conflicts().label, copy.datastore.conflicts().kind
-        self.keys, self.expired, self.emptied, self.order = {}, set(), {}, deque()
+        self.keys, self.expired, self.order = {}, set(), deque()
         self.unwritten, self.loaded, self.omitted = [], {}, {}
         self.since = self.until = since
 
@@ -196,8 +196,8 @@ cdef class Window:
                 continue
             for write in self.divided(writes):
                 write = marked(write, absent) if absent and source == OWN else write
-                if not write[KEYS] and write[COMMAND]:
-                    self.emptied.update(dict.fromkeys(self.copy.datastore.emptied_by(write), clock))
+                if not write[KEYS] and (rules := self.copy.datastore.flush_rules):
+                    self.last_flush = max(self.last_flush or (), (operation[2], rules.flush_except(())))
                 for key in write[KEYS]:
                     found = 0
                     if source != VALUE and write[KIND] < PUBLISHED:

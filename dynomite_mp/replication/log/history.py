@@ -20,7 +20,6 @@ from dynomite_mp.protocol.log.entries import (
     DATABASE,
     DEADLINE,
     EXPECT,
-    EXPECTED,
     KEYS,
     KIND,
     MODIFY,
@@ -34,7 +33,6 @@ from dynomite_mp.protocol.log.entries import (
     RESTATE,
     SOURCE,
     TIMESTAMP,
-    UNLESS_FLUSHED,
     WRITES,
     Entry,
     Operation,
@@ -139,8 +137,9 @@ class Merge:
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._merged: set[bytes] = set()
-        self._emptied: dict[int, int] = {}  # by database, the timestamp of its last flush or swap
+        self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
+        self._last_flush_us = 0  # of either side
         self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
         self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
@@ -179,7 +178,8 @@ class Merge:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 if write[COMMAND] and not write[KEYS]:
-                    self._emptied |= dict.fromkeys(self._copy.datastore.emptied_by(write), timestamp)
+                    self._emptied.update(self._copy.datastore.emptied_by(write))
+                    self.note_flush(timestamp)
                     if self._copy.datastore.flush_rules and source != self._source:
                         self._flushed_us = max(self._flushed_us, timestamp)
                 for key in write[KEYS] if write[KIND] < PUBLISHED else ():
@@ -194,6 +194,10 @@ class Merge:
                     yield key, NoteKind.WRITE, entry.seq, timestamp, note
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
+
+    def note_flush(self, timestamp: int) -> None:
+        """In a cache, the values from before that time conflict with no write."""
+        self._last_flush_us = max(self._last_flush_us, timestamp)
 
     def look_up(self, keys: Iterable[bytes]) -> Job[None]:
         """Take note of the keys that the leader has, before the other side's writes of them are merged."""
@@ -213,6 +217,8 @@ class Merge:
 
     def _conflicts_of(self, key: bytes) -> Conflicts:
         history = self._history_of(key)
+        if history is not None and self._last_flush_us and (rules := self._copy.datastore.flush_rules):
+            history.conflicts.outdate(self._last_flush_us, rules.flush_except(()))
         return self._copy.datastore.conflicts() if history is None else history.conflicts
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
@@ -277,12 +283,7 @@ class Merge:
                 writes += [*merged[:1], *repeated, *merged[1:]]
                 if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
-        return [write for write in writes if write[EXPECTED] != UNLESS_FLUSHED or not self._is_flushed(write)], wanted
-
-    def _is_flushed(self, write: Write) -> bool:
-        """Whether the leader's side has flushed the key after its last write of it."""
-        timestamp = self._emptied.get(write[DATABASE])
-        return timestamp is not None and self._conflicts_of(write[KEYS][0]).merge_value(timestamp + 1)
+        return writes, wanted
 
     def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
         """The other side has repeated these later writes on top of a late overwrite. Return those that the merge rules

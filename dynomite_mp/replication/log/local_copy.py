@@ -309,13 +309,14 @@ class LocalCopy:
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)
             elif self.has_position:
+                if isinstance(stored, InterruptedRecord) and ALL_KEYS in record.journal and self.datastore.flush_rules:
+                    yield from self.datastore.flush_rules.finish_flush()  # the origins claim it
                 if isinstance(stored, InterruptedRecord) and record.previous < record.seq <= self.log.last:
                     self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
                     self.mark_dirty([ORIGINS, *record.journal], record.previous + 1)
                 yield from self._meet_log(record)
                 if isinstance(stored, InterruptedRecord) and ORIGINS in self.dirty:
-                    # `origins` may name requests that were never executed, so this state must not lead.
-                    self.contents = max(self.contents, Contents.MIXED)
+                    self.contents = max(self.contents, Contents.MIXED)  # `origins` may name requests that never ran
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
@@ -366,8 +367,7 @@ class LocalCopy:
     def _meet_log(self, record: Record) -> Job[None]:
         last = self.log.last
         if record.seq <= last and (not record.seq or self.log.term_at(record.seq) == record.term):
-            if record.seq < last:
-                yield from self._replay(record.seq)
+            yield from self._replay(record.seq) if record.seq < last else ()
             return
         term = self.log.term
         # The process has ended between the transaction and the log.

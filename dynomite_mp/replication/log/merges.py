@@ -104,4 +104,5 @@ class Merges:
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
         self.note_flush(batch, max([later.timestamp, *shared]), AT_QUORUM)
+        source.merge.note_flush(later.timestamp)
         batch.has_commands = True

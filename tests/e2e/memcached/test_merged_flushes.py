@@ -1,7 +1,9 @@
 """A flush_all deletes the older items of both sides of a partition, and keeps the newer ones."""
 
 import itertools
+import os
 import shutil
+import signal
 from pathlib import Path
 
 import pytest
@@ -93,3 +95,74 @@ def test_a_flush_at_the_highest_level_waits_for_all_datacenters():
             assert has_only(cluster, name)
             assert client.call(b"flush_all") == b"OK\r\n"
             assert has_only(cluster)
+
+
+def started(layout, **conf):
+    return running_cluster(layout, data_store="memcache", peer_silence_ms=2000, timeout=30_000, **conf)
+
+
+def set_links(state, nodes, others):
+    for node, other in itertools.product(nodes, others):
+        rest(node, f"/peer/{state}/{other.host}")
+        rest(other, f"/peer/{state}/{node.host}")
+
+
+def held(node, *keys):
+    with store_of(node) as datastore:
+        return datastore.get(keys)
+
+
+def add(client, key, value=b"1"):
+    assert client.call(b"add %b 0 0 1\r\n%b" % (key, value)) == b"STORED\r\n"
+
+
+def wait_held(nodes, items, *absent):
+    wait_for(lambda: all(held(node, *items, *absent) == items for node in nodes), 60, f"{items} without {absent}")
+
+
+@pytest.mark.parametrize("layout", [LAYOUTS["1x3"], TWO], ids=["racks", "datacenters"])
+def test_a_merged_flush_keeps_later_adds(layout):
+    with started(layout) as cluster:
+        cluster.wait_leading()
+        first, *others = cluster.nodes
+        with Text(first.host) as here, Text(others[0].host) as there:
+            add(here, b"old")
+            wait_held(cluster.nodes, {b"old": b"1"})
+            set_links("down", [first], others)
+            wait_for(lambda: {"isolated", "leader"} & set(roles(first)), 30, "a leader on each side")
+            add(there, b"counter")
+            assert here.call(b"flush_all") == b"OK\r\n"
+            add(here, b"counter", b"5")
+            assert there.call(b"incr counter 1") == b"2\r\n"
+            here.set(b"lock", b"0")
+            assert here.call(b"delete lock") == b"DELETED\r\n"
+            add(there, b"lock")
+            add(here, b"last")
+        set_links("up", [first], others)
+        wait_held(cluster.nodes, {b"counter": b"6", b"lock": b"1", b"last": b"1"}, b"old")
+
+
+def test_a_delayed_flush_waits_for_no_other_datacenter():
+    with started(TWO, write_consistency="DC_EACH_SAFE_QUORUM") as cluster, Text(cluster.nodes[0].host) as client:
+        wait_for(lambda: client.set(b"old", b"1") == b"STORED\r\n", 30, "both datacenters")
+        assert client.call(b"flush_all 4") == b"OK\r\n"
+        cluster.nodes[1].kill()
+        wait_held(cluster.nodes[:1], {}, b"old")
+
+
+def test_a_node_finishes_a_merged_flush_after_a_crash():
+    keys = [b"k%d" % number for number in range(10_000)]
+    with started({"dc1": {"r1": "o"}, "dc2": {"r1": "oo"}}) as cluster:
+        first, *others = cluster.nodes
+        with Text(first.host) as here, Text(others[0].host) as there, store_of(first) as datastore:
+            add(there, b"old")
+            wait_held([first], {b"old": b"1"})
+            set_links("down", [first], others)
+            here.call(b"".join(b"set %b 0 0 1 noreply\r\n1\r\n" % key for key in keys) + b"gets old")
+            wait_held([first], {keys[-1]: b"1"})
+            assert there.call(b"flush_all") == b"OK\r\n"
+            worker, sample = first.pid_of("io[0]"), keys[::100]
+            set_links("up", [first], others)
+            wait_for(lambda: len(datastore.get(sample)) < len(sample), 30, "the first deletions", poll_s=0.001)
+            os.kill(worker, signal.SIGKILL)
+        wait_held(cluster.nodes, {}, *sample)

@@ -202,9 +202,14 @@ class MemcacheDispatcher:
         return await self._delete_each(session) if has_older or not (near == remote or context.has_one_owner) else b""
 
     async def _flush_by_log(self, session: Session | None, number: int) -> bytes:
-        """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush."""
+        """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush.
+
+        A delayed flush has no session. Its client has the reply, so it waits for no other datacenter.
+        """
         context = self.context
         wanted = LEVELS.get((session or context.config).write_consistency, AT_MAJORITY)
+        if session is None and wanted == AT_EVERY_DATACENTER:
+            wanted = AT_MAJORITY
         level = AT_MAJORITY if any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")) else wanted
         while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level)) == [b""]:
             await asyncio.sleep(LOOK_S)
