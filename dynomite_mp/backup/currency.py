@@ -7,8 +7,9 @@ that a node is current.
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from dynomite_mp.replication.serving import BRIEF_LAG_MS
+
 SERVING: Final = "serving"  # the role of a working replica in a cluster without the log
-BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
 REMOTE_LAG_MS: Final = 30_000
 
 
