@@ -21,8 +21,9 @@ class Acknowledgement:
     def precedes(self, timestamp: int, is_blind: bool) -> bool:
         """Return whether another origin's write with that timestamp counts as later.
 
-        A write that had ended has gone to the followers and back, which takes longer than the clocks are uncertain. So
-        an uncertain write counts as later. Two blind overwrites have no such margin, and keep the order of arrival.
+        An uncertain write counts as later, so that it is never undone. A write that had ended has gone to the followers
+        and back, so it is uncertain only if the coordinator's link is slower than theirs. Two blind overwrites have no
+        such margin, and keep the order of arrival.
         """
         return timestamp > (self.latest_us if is_blind else self.earliest_us)
 

@@ -83,3 +83,14 @@ def test_move_does_not_lose_a_set_in_another_outbox(is_unreachable):
                 assert any(one.exists() and b"\r\n10\r\n" in one.read_bytes() for one in files)
             else:
                 assert (mover.call("SELECT", 1), mover.call("GET", key)) == (b"OK", b"10")
+
+
+@pytest.mark.parametrize("deadline_ms", [1 << 42, (1 << 63) - 1])
+def test_move_and_copy_keep_the_deadline(cluster, deadline_ms):
+    with at_level(cluster.nodes[0], "DC_QUORUM") as client:
+        keys = keys_of_other_shard(cluster, f"until{deadline_ms}")
+        for key in keys:
+            assert client.call("SET", key, 1, "PXAT", deadline_ms) == b"OK"
+            assert (client.call("COPY", key, key + b"copy", "DB", 1), client.call("MOVE", key, 1)) == (1, 1)
+        assert client.call("SELECT", 1) == b"OK"
+        assert {client.call("PEXPIRETIME", key + suffix) for key in keys for suffix in (b"", b"copy")} == {deadline_ms}

@@ -9,7 +9,7 @@ import asyncio
 import hashlib
 import secrets
 from collections.abc import Collection, Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
@@ -25,10 +25,20 @@ DONE: Final = b":1\r\n"
 NOTHING: Final = b":0\r\n"
 STRING_TYPE: Final = 0  # the first byte of a payload
 DIGEST: Final = b"return redis.sha1hex(redis.call('DUMP', KEYS[1]))"
-EXPIRING_MS: Final = 100  # a watch fails 50 ms before its key's deadline, and a copy expires a little after its source
+EXPIRING_MS: Final = 100  # a watch fails 50 ms before its key's deadline, and two leaders' clocks differ a little
 
-Value = tuple[int, bytes]
-"""The arguments of RESTORE: the time to live, and the payload."""
+
+class Value(NamedTuple):
+    ttl_ms: int
+    payload: bytes
+    deadline_ms: int
+    """Not positive if the key does not expire, or if the datastore lacks PEXPIRETIME, as Redis 6.2 does."""
+
+    def restoring(self, key: bytes, options: Iterable[bytes]) -> bytes:
+        """Return the RESTORE request. A relative expiry extends the key's life by the time between the steps."""
+        if self.ttl_ms and self.deadline_ms > 0:
+            return request(b"RESTORE", key, self.deadline_ms, self.payload, *options, b"ABSTTL")
+        return request(b"RESTORE", key, self.ttl_ms, self.payload, *options)
 
 
 class Refused(Exception):
@@ -44,12 +54,14 @@ class Key:
         self._restored = False, b""  # whether it has got a deadline, and the digest of its DUMP
 
     async def read(self) -> Value | None:
-        commands = request(b"DUMP", self._key), request(b"PTTL", self._key)
+        commands = (request(name, self._key) for name in (b"DUMP", b"PTTL", b"PEXPIRETIME"))
         reads = (self._context.read_at_leader(self._session, self._names, one) for one in commands)
-        payload, left = map(_checked, await asyncio.gather(*reads))
+        *replies, deadline = await asyncio.gather(*reads)
+        payload, left = map(_checked, replies)
         if payload in NULLS or int(left[1:]) in (0, -2):
             return None
-        return min(max(int(left[1:]), 0), TTL_MS_MOST), unambiguous(text_of(payload))
+        deadline_ms = 0 if is_error(deadline) else int(deadline[1:])
+        return Value(min(max(int(left[1:]), 0), TTL_MS_MOST), unambiguous(text_of(payload)), deadline_ms)
 
     async def watch(self) -> None:
         self._watch = secrets.token_hex(8).encode() + b":1"
@@ -65,19 +77,20 @@ class Key:
         """Return False if the key exists or its watch fails. A copy can have its elements in another order than the
         payload, so the datastore reports the digest."""
         watch, self._watch = self._watch, b""
-        commands = [request(b"RESTORE", self._key, *value, *options)]
-        commands += [request(b"EVAL", DIGEST, 1, self._key)] if value[1][0] != STRING_TYPE else []
+        commands = [value.restoring(self._key, options)]
+        commands += [request(b"EVAL", DIGEST, 1, self._key)] if value.payload[0] != STRING_TYPE else []
         if (reply := await self._send(transactions.TOGETHER, commands, watch)) in NULLS:
             return False
         restored, *digest = elements_of(reply)
         if restored.startswith(b"-BUSYKEY"):
             return False
         _checked(restored)
-        self._restored = bool(value[0]), text_of(digest[0]) if digest and not is_error(digest[0]) else _digest(value)
+        stored = text_of(digest[0]) if digest and not is_error(digest[0]) else _digest(value)
+        self._restored = bool(value.ttl_ms), stored
         return True
 
     def is_as_restored(self, value: Value | None) -> bool:
-        return value is not None and self._restored == (bool(value[0]), _digest(value))
+        return value is not None and self._restored == (bool(value.ttl_ms), _digest(value))
 
     def unwatch(self) -> None:
         if self._watch:
@@ -137,7 +150,7 @@ class KeyTransfer:
     async def _copy(self, database: int, target: bytes, options: Iterable[bytes]) -> bool:
         if (value := await self._source.read()) is None:
             return False
-        reply = await self._context.send(self._session, request(b"RESTORE", target, *value, *options), database)
+        reply = await self._context.send(self._session, value.restoring(target, options), database)
         if reply.startswith(b"-BUSYKEY"):
             return False
         _checked(reply)
@@ -156,12 +169,13 @@ class KeyTransfer:
             await self._source.watch()
             asked_s = loop.time()
             if (value := await self._source.read()) is None:
-                return DONE if 0 < copied[0] <= (loop.time() - read_s) * 1000 + 1 else error_line("moved_key_changed")
+                has_expired = 0 < copied.ttl_ms <= (loop.time() - read_s) * 1000 + 1
+                return DONE if has_expired else error_line("moved_key_changed")
             has_time = loop.time() < end_s
-            are_expiring = all(0 < one[0] <= EXPIRING_MS for one in (value, there) if one)
-            if has_time and are_expiring and value[1] == copied[1]:
+            are_expiring = all(0 < one.ttl_ms <= EXPIRING_MS for one in (value, there) if one)
+            if has_time and are_expiring and value.payload == copied.payload:
                 target.unwatch()
-                await asyncio.sleep(value[0] / 1000)
+                await asyncio.sleep(value.ttl_ms / 1000)
             elif not (has_time and target.is_as_restored(there) and await target.restore(value, b"REPLACE")):
                 return error_line("moved_key_changed")
             copied, read_s = value, asked_s
@@ -169,7 +183,7 @@ class KeyTransfer:
 
 
 def _digest(value: Value) -> bytes:
-    return hashlib.sha1(value[1], usedforsecurity=False).hexdigest().encode()
+    return hashlib.sha1(value.payload, usedforsecurity=False).hexdigest().encode()
 
 
 def _checked(reply: bytes) -> bytes:

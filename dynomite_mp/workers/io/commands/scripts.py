@@ -257,14 +257,18 @@ class Scripts:
         At a quorum level it fails at a partitioned node, because the client would get NOSCRIPT at its next node.
         """
         context = self._context
+        if self._lacks_majority(session):
+            return error_line("no_majority")
         if is_error(reply := await context.ask_datastore(session, *words)):
             return reply
         await context.broadcasts.ask(context.whom_to_tell(session), verb, *args)
-        if context.command_path.is_logged and session.write_consistency != Consistency.DC_ONE:
-            peers = self._watch.look().peers
-            if 2 * sum(peer.is_reachable for peer in peers) < len(peers):
-                return error_line("no_majority")
-        return reply
+        return error_line("outcome_unknown") if self._lacks_majority(session) else reply
+
+    def _lacks_majority(self, session: Session) -> bool:
+        if not self._context.command_path.is_logged or session.write_consistency == Consistency.DC_ONE:
+            return False
+        peers = self._watch.look().peers
+        return 2 * sum(peer.is_reachable for peer in peers) < len(peers)
 
     async def _exist(self, session: Session, names: list[bytes]) -> bytes:
         return encode_reply([int(await self._text_of(name.lower(), session) is not None) for name in names], 2)
