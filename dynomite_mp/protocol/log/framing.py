@@ -13,6 +13,7 @@ from dynomite_mp.protocol.log.messages import MESSAGES, Append, Message, Request
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.unpacking import frame_fields
 
+SAMPLE_BYTES, COMPRESSED_SHARE_MOST = 4096, 0.85
 COMPRESSED_BYTES_LEAST: Final = 128
 ZLIB_MARK: Final = 0x78  # the first byte of its format; no msgpack array starts so
 HEAD: Final = struct.Struct(">BI")  # of msgpack's array 32 (0xDD) and bin 32 (0xC6)
@@ -32,7 +33,13 @@ def pieces_of(sender: str, shard: str, append: Append) -> list[bytes]:
 
 
 def compressed(frame: bytes) -> bytes:
-    """For a link between datacenters. A frame that does not get smaller stays as it is."""
+    """For a link between datacenters. A frame that does not get smaller stays as it is.
+
+    zlib is slowest on values that are compressed or encrypted already, so a sample decides about a large frame."""
+    if len(frame) >= 8 * SAMPLE_BYTES:
+        sample = b"".join(frame[at : at + SAMPLE_BYTES] for at in (len(frame) // 4, 3 * len(frame) // 4))
+        if len(zlib.compress(sample, 1)) > COMPRESSED_SHARE_MOST * len(sample):
+            return frame
     smaller = zlib.compress(frame, 1) if len(frame) >= COMPRESSED_BYTES_LEAST else frame
     return smaller if len(smaller) < len(frame) else frame
 

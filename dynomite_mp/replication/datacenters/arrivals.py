@@ -84,6 +84,7 @@ class Arrivals:
         self._want = self._merger.want
         self.to_publish: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
+        self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides lack a skipped write
         self._sender: Arrived | None = None
         self._marks: dict[bytes, Marks] = {}
 
@@ -145,6 +146,9 @@ class Arrivals:
         plain: list[Write] = []
         merged: list[Merged] = []
         for key, writes, packed in values.rows:
+            if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
+                self._want(self._sender, key, page.place, True, WHOLE)
+                continue
             if page.is_plain and not (packed or page.has_history):
                 plain += writes
                 self._values[key] = False
@@ -153,7 +157,10 @@ class Arrivals:
             ours = self._marks.setdefault(key, Marks())
             theirs = Marks.unpacked(packed)
             others = owners(key) if has_lost_write(page, theirs, self._own) else ()
+            both_wait = theirs.supplier in self._absent and key in self._missing.keys
             verdict = self._judge(page, key, theirs, window)
+            if both_wait and verdict == Verdict(publishes=True):
+                self._stale[key] = list(writes)
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
             if verdict.publishes:
@@ -314,6 +321,8 @@ class Arrivals:
                 yield from datastore.verify()
             now = self._host.wall_us()  # a key may have expired just before it was read
             for key, own in values.items():
+                if own == self._stale.get(key):  # it would only undo that write when its datacenter returns
+                    continue
                 contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_publish[key]
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES

@@ -7,6 +7,8 @@
     the source no longer knows which keys have changed     all keys, and then those that the source lacks
     the source has keys that predate its log               all keys
     the source has noticed that another origin has gone    the changed keys
+    another catch-up has passed over the source's entries  the keys whose values it has asked for
+    a wrong clock has expired keys at all replicas         the missing keys with deadlines, from each datacenter
 
 An origin that has gone may have left two things at one shard only: values from an unfinished catch-up, and keys whose
 whole values it was asked for. So that shard asks the others to look at its changed keys.
@@ -40,9 +42,8 @@ from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import Round, Source
+from dynomite_mp.replication.datacenters.rounds import Round, Source, has_expired_keys, has_notice, new_round
 from dynomite_mp.replication.datacenters.shipper import Shipper
-from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
@@ -55,7 +56,6 @@ FILL, NOTICE = slot(Slot.FILL), slot(Slot.NOTICE)
 PAGES_AHEAD: Final = 8
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 ABSENT_SILENCES: Final = 4  # longer than an election
-PATIENCE_SILENCES: Final = 4
 Sources = dict[Shipper, RemoteStatus]
 
 
@@ -112,6 +112,9 @@ class CatchUp:
     @property
     def holds_entries(self) -> bool:
         return self._has_begun_fill or (self._round is not None and self._round.mode is Mode.FILLS)
+
+    def replaces(self, origin: int, number: int) -> bool:
+        return self._round is not None and self._round.replaces(origin, number)
 
     @property
     def state(self) -> CatchingUp:
@@ -220,8 +223,7 @@ class CatchUp:
         unsent, origins = {one.remote.place for one, mode in modes.items() if mode is None}, self._copy.origins
         for one, status in sources.items():
             lacking = self._lacking(one, status, unsent)
-            heeded, notice = origins.get(slot(Slot.NOTICE, status.origin), 0), status.origins.get(NOTICE, 0)
-            if not (lacking or heeded < notice <= origins.get(status.origin, 0)):
+            if not (lacking or has_notice(status, origins)):
                 continue
             if (mode := modes[one] if one in modes else self._mode(one, status)) is None:
                 self._blocked += [one] if lacking else []
@@ -230,6 +232,9 @@ class CatchUp:
             if self._round is None:
                 logged = {**self._vector_of(one, status), status.origin: UNLIMITED}
                 self._start(mode, [one], None if lacking else logged)
+        for one, status in sources.items():
+            if self._round is None and has_expired_keys(status, origins, self._positions.origin):
+                self._start(Mode.RELOADS, [one])
 
     def _vector_of(self, shipper: Shipper, status: RemoteStatus) -> Seen:
         return self._positions.shared(shipper.remote.place, status.origins, shipper.remote.place)
@@ -341,13 +346,7 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        self._round = Round(mode, deque(Source(one, one.target) for one in sources), logged)
-        for status in (one.status for one in sources if one.status and NOTICE in one.status.origins):
-            self._round.notices[slot(Slot.NOTICE, status.origin)] = status.origins[NOTICE]
-        known = {origin for one in sources if one.status for origin in one.status.origins}
-        known |= {one.status.origin for one in sources if one.status}
-        is_known = self._is_outdated or remote_origins(self._copy.origins).keys() <= known
-        self._round.keeps_keys = mode is Mode.FILLS and not is_known
+        self._round = new_round(mode, sources, logged, self._copy.origins, is_outdated=self._is_outdated)
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
@@ -384,16 +383,14 @@ class CatchUp:
             own.has_keys = own.mode is not Mode.FILLS or (yield from self._copy.has_keys())
             own.plan(is_full=own.mode is not Mode.MERGES)
             return
-        assert isinstance(own.cursor, int)
-        own.own_after, keys = yield from self._copy.datastore.scan(own.cursor, 4 * PAGE_KEYS_MOST)
-        keys = list(filter(self._env.host.keys_in(own.sources[0].shipper.remote.shard), keys))
-        if keys:
+        owns = self._env.host.keys_in(own.sources[0].shipper.remote.shard)
+        if keys := (yield from own.own_keys(self._copy.datastore, owns)):
             self._ask(own, keys)
-        elif own.own_after:
-            own.cursor = own.own_after
-        else:
-            own.passes.popleft()
-            own.cursor = 0
+
+    def restart(self) -> None:
+        """The shard has lost writes that its requests have claimed, so the source has left their keys out."""
+        if self._round is not None:
+            self._round.plan(is_full=self._round.is_full)
 
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
         shipper, (_, term) = own.sources[0]
@@ -410,11 +407,8 @@ class CatchUp:
         self._env.send(member, shipper.remote.shard.name, fetch)
 
     def tick(self) -> None:
-        """A page that is lost is asked for again. The patience doubles, because a large value may be on its way."""
-        own, patience_ms = self._round, PATIENCE_SILENCES * self._env.limits.silence_ms
-        if own and own.index not in own.arrived and self._env.now_ms > own.moved_ms + patience_ms * 2**own.failures:
-            own.failures += own.fetch is not None
-            own.fetch = None
+        if self._round is not None:
+            self._round.check_timeout(self._env.now_ms, self._env.limits.silence_ms)
 
     # ---- taking
 
@@ -449,6 +443,8 @@ class CatchUp:
         if positions.flushes_in(values.moves, place) != positions.flushes_in(self._copy.origins, place):
             own.fetch = None  # one side has yet to carry out a flush, so the page is read again
             return None
+        if mode is Mode.RELOADS:
+            return own.page_of_keys(shipper, values, is_last=self._advance(own, values))
         self.floors.note(shipper, values.floor)
         if mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen):
             self._round = None
@@ -457,6 +453,7 @@ class CatchUp:
             return None
         mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.lacking(shipper)
         values = values._replace(floor=joined(values.floor, unnamed))  # a copied floor may hide a deletion
+        own.unnamed = values.floor
         if not (own.is_full or own.logged or covers(mine, values.floor)):
             log.warning("shard %s: %s does not know which keys have changed, and sends all", self._name, self.source)
             own.plan(is_full=True)

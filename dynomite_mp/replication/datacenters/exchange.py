@@ -64,7 +64,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
-SLICE_WRITES: Final = 256
 
 
 class Peering:
@@ -87,6 +86,7 @@ class Peering:
         self._unconfirmed = {name: UnconfirmedKeys(copy.log) for name in env.remote}
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
+        self._arrived: dict[int, int] = {}  # Slot.NUMBER and CLOCK; a held entry reveals its sender's rollback too
         self._complete: Seen = {}  # it has all writes up to these numbers, because no entry before the next one is sent
         self._repeated: list[Asked] = []  # they are merged already, and only need a reply
         self._awaiting: list[Asked] = []
@@ -135,6 +135,7 @@ class Peering:
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
         origins, self._fork, self._begins_with = self._renewed(self._fork), None, self._copy.log.last + 1
         self.history.reset()
+        self.catch_up.restart()
         return origins
 
     def _renewed(self, fork: int) -> dict[int, int]:
@@ -160,6 +161,7 @@ class Peering:
         seen = {**self._positions.seen(origins), **self._positions.flushes_in(origins), WRITTEN: self._written}
         if has_update := has_moved or len(writes) < len(entry.operations):
             self._written = entry.term << SEQ_BITS | entry.seq
+            self.history.own_writes = sum(len(one[WRITES]) for one in entry.operations) - sum(map(len, writes))
         if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES:
             self._quiet_bytes, self.last_sent = 0, entry.seq
         return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
@@ -169,7 +171,7 @@ class Peering:
         return self._copy.log.first <= self.last_sent == self._copy.log.last
 
     def status(self) -> RemoteStatus:
-        origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
+        origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET} | self._arrived
         sent = self._copy.log.number_of(self.last_sent)
         reaches_all = all(one.status for one in self.shippers)
         states = self._positions.first, self.catch_up.state
@@ -312,18 +314,17 @@ class Peering:
         """A page waits for the commit of the one before, so that followers keep up."""
         if (page := self.catch_up.next_page) is None or self._copy.commit < self._last_page or not self.origin:
             return False
-        return page[1] is None or self.history.is_ready(page[0], page[1], may_skip=False)
+        return page[1] is None or self.history.read_some(page[0], page[1], may_skip=False)
 
     def merge_page(self, executor: Executor) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
         if not (yield from self.catch_up.try_page(executor)) or (page := self.catch_up.take_page()) is None:
             return None
-        if page.mode is Mode.ADDS:
+        if page.mode in (Mode.ADDS, Mode.RELOADS):
             rows = page.values.rows
             missing = set((yield from self._copy.datastore.missing([row[0] for row in rows])))
             page = page._replace(values=page.values._replace(rows=[row for row in rows if row[0] in missing]))
         values, history, marks = page.values, self.history, {}
         if page.has_history:
-            yield from history.read(page.place, values.seen, may_skip=False)
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
             keys = (row[0] for row in values.rows)
             marks = dict((yield from history.look_up(page.place, values.seen, keys, floor, is_page=True)))
@@ -353,6 +354,7 @@ class Peering:
                 self._repeated.append(asked)
             elif previous <= last < number:  # otherwise it is here already, or was sent before this shard lost data
                 self._held.setdefault(origin, deque()).append(asked)
+                self._arrived |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): asked.request.timestamp}
 
     def release(self) -> list[Asked]:
         """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
@@ -378,7 +380,9 @@ class Peering:
         self._awaiting = [one for one in self._awaiting if not has(one.request.payload)]
         is_open = self._fork is None and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
         for origin, held in list(self._held.items()) if is_open else ():
-            mine, room = self._positions.shared(place_of(origin), self._copy.origins), self._room_for(origin)
+            if self._copy.origins.get(origin, 0) < self._released.get(origin, 0):
+                continue  # clients queue behind at most one slice of each origin
+            mine, room = self._positions.shared(place_of(origin), self._copy.origins), self.history.slice_writes
             while held and room > 0 and self._may_merge(origin, held[0].request, mine, has):
                 ready.append(held.popleft())
                 self._released[origin] = ready[-1].request.number
@@ -387,32 +391,26 @@ class Peering:
                 del self._held[origin]
         return ready
 
-    def _room_for(self, origin: int) -> int:
-        """Merging against a history on disk is slow, so clients' requests must not queue behind much of that."""
-        if not self.history.window.is_on_disk:
-            return UNLIMITED
-        return SLICE_WRITES if self._copy.origins.get(origin, 0) >= self._released.get(origin, 0) else 0
-
     def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[Sequence[int]], bool]) -> bool:
         if request.number <= self._copy.origins.get(origin, 0):
             return True
         if request.payload[5] and not self.flushes.hear(request.payload[5]):
             return False
-        seen = self._vector(origin, request)
-        if not all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0)):
+        if self.catch_up.replaces(origin, request.number):
             return False
-        return not _has_writes(request) or self.history.is_ready(place_of(origin), seen)
+        seen = self._vector(origin, request)
+        return all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0))
 
     def _vector(self, origin: int, request: Request) -> Seen:
         place = place_of(origin)
         return {**self._positions.shared(place, request.payload[3], place), origin: request.number}
 
-    def arrivals(self, origin: int, request: Request) -> Job[Arrivals | None]:
-        """For a transaction from this request on. None: the request has no writes, so the window need not be read."""
-        if not _has_writes(request):
-            return None
-        yield from self.history.read(place_of(origin), self._vector(origin, request), may_skip=True)
-        return self._new_arrivals(is_filling=self.is_filling)
+    def has_read_log(self, origin: int, request: Request) -> bool:
+        return not _has_writes(request) or self.history.read_some(place_of(origin), self._vector(origin, request))
+
+    def arrivals(self, request: Request) -> Arrivals | None:
+        """For a transaction from this request on, behind `has_read_log`. None: the request has no writes."""
+        return self._new_arrivals(is_filling=self.is_filling) if _has_writes(request) else None
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))

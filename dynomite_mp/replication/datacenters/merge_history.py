@@ -8,7 +8,9 @@
 The log is the only durable copy. So the window holds only what a reachable datacenter has not seen, and is read again
 from the log when an absent one returns.
 
-Invariant: the window's memory is limited by Limits.history_bytes, and it is read in slices between clients' requests.
+Invariants:
+- the window's memory is limited by Limits.history_bytes, and it is read in slices between clients' requests;
+- the window is replaced only between two transactions.
 """
 
 from collections.abc import Iterable, Mapping
@@ -24,8 +26,9 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Disk
 
-UNREAD_MOST: Final = 8  # a merge may start when at most this many log entries are unread
-SLICE_ENTRIES_LEAST: Final = 4  # more than clients append between two slices
+UNREAD_MOST: Final = 8  # a merge reads a slice itself if at most this many log entries are unread
+SLICE_ENTRIES: Final = 4  # more than clients append between two slices
+SLICE_WRITES: Final = 256
 EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes of their keys
 DROPPED_AT_ONCE: Final = 20_000  # writes
 KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
@@ -44,7 +47,9 @@ class MergeHistory:
         self._base: Seen | None = None  # behind `window.since`; None until the first merge
         self._bases: dict[int, Seen] = {}
         self._first = 0  # `since` when the window began
+        self._last = 0  # the log's end at the last slice
         self._is_wanted = self._has_more_to_forget = False
+        self.own_writes = 0  # in the last entry that had any
         self.loaded = 0
         """Counts the writes that were read from the scratch file."""
 
@@ -74,8 +79,8 @@ class MergeHistory:
 
     # ---- reading the log
 
-    def is_ready(self, place: int, seen: Seen, *, may_skip: bool = True) -> bool:
-        """Whether writes of that shard with this vector can be merged now. Otherwise `next_job` prepares that."""
+    def _cover(self, place: int, seen: Seen, *, may_skip: bool) -> None:
+        """Make the window begin where the writes of that shard with this vector need it."""
         log, positions, window = self._copy.log, self._positions, self.window
         if not self._has_third:
             merged = positions.shared(place, self._copy.origins).items()
@@ -90,9 +95,6 @@ class MergeHistory:
             since = positions.last_seen(place, seen) if positions.last_sent_to(seen) > window.until else 0
             if since > window.until:
                 self._begin(since)
-        is_ready = log.last - self.window.until <= UNREAD_MOST
-        self._is_wanted |= not is_ready
-        return is_ready
 
     def next_job(self) -> Job[None] | None:
         return self._work() if self._is_wanted or self._former or self._has_more_to_forget else None
@@ -110,7 +112,8 @@ class MergeHistory:
 
     def _read_slice(self) -> None:
         log, count = self._copy.log, 0
-        while count < SLICE_ENTRIES_LEAST and self.window.until < log.last:
+        least, self._last = min(log.last - self._last + 1, SLICE_ENTRIES), log.last  # it must gain on the log
+        while count < least and self.window.until < log.last:
             if not (page := log.read(self.window.until + 1)):
                 self._begin(log.first - 1)
             for entry in map(entry_of, page):
@@ -127,15 +130,21 @@ class MergeHistory:
             elif window.size_bytes > most_bytes:
                 self._begin(max(window.since, self._copy.log.first - 1), is_on_disk=True)
 
-    def read(self, place: int, seen: Seen, *, may_skip: bool) -> Job[None]:
-        """Bring the window up to the end of the log, before a transaction."""
-        self.is_ready(place, seen, may_skip=may_skip)
-        self._read_slice()
-        while self.window.until < self._copy.log.last:
-            yield from self._copy.datastore.pause()
+    def read_some(self, place: int, seen: Seen, *, may_skip: bool = True) -> bool:
+        """Return whether writes of that shard with this vector can be merged now. If not, `next_job` reads on."""
+        self._cover(place, seen, may_skip=may_skip)
+        if self._copy.log.last - self.window.until <= UNREAD_MOST:
             self._read_slice()
         if self.window.is_on_disk:
             self.window.evict(self._env.limits.history_bytes)
+        self._is_wanted = self.window.until < self._copy.log.last
+        return not self._is_wanted
+
+    @property
+    def slice_writes(self) -> int:
+        """So many writes of one origin are merged between two turns of the clients. In memory, a slice grows with the
+        clients' transactions, so that merging keeps up with any load."""
+        return SLICE_WRITES if self.window.is_on_disk else 2 * (SLICE_WRITES + self.own_writes)
 
     def forget(self, seq: int) -> None:
         """Drop the writes up to that entry, which every reachable datacenter has seen."""

@@ -1,18 +1,21 @@
 """The receiver's state of one catch-up. See catch_up.py."""
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteValues
+from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
-from dynomite_mp.replication.datacenters.copied_values import Mode
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen
-from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 
+PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
 """It also follows a scan of all keys, for the marks of the deleted ones."""
 
@@ -39,6 +42,7 @@ class Round:
     """The shard has keys from an earlier source, of which these sources know nothing."""
     results: dict[int, Seen] = field(default_factory=dict)
     floor: Seen = field(default_factory=dict)
+    unnamed: Seen = field(default_factory=dict)  # the floor in the last page
     cursor: Cursor = 0
     own_after: int = 0  # where the scan of this shard's keys goes on
     fetch: RemoteFetch | None = None
@@ -55,7 +59,30 @@ class Round:
     def plan(self, *, is_full: bool) -> None:
         deletes = self.has_keys and self.mode is not Mode.ADDS and not self.keeps_keys
         scans = FULL[: 1 + bool(deletes)] if is_full else ()
-        self.passes, self.is_full, self.cursor, self.fetch = deque((*scans, CHANGED)), is_full, 0, None
+        passes = (Pass(which=Keys.EXPIRING),) if self.mode is Mode.RELOADS else (*scans, CHANGED)
+        self.passes, self.is_full, self.cursor, self.fetch = deque(passes), is_full, 0, None
+
+    def replaces(self, origin: int, number: int) -> bool:
+        """Whether that entry must not be merged meanwhile. It could create a key behind the scan of the shard's keys,
+        and the source no longer knows whether a later write has deleted that key."""
+        return self.is_full and self.mode is not Mode.ADDS and number <= self.unnamed.get(origin, 0)
+
+    def check_timeout(self, now_ms: float, silence_ms: int) -> None:
+        """A page that is lost is asked for again. The timeout doubles, because a large value may be on its way."""
+        timeout_ms = PATIENCE_SILENCES * silence_ms * 2**self.failures
+        if self.index not in self.arrived and now_ms > self.moved_ms + timeout_ms:
+            self.failures += self.fetch is not None
+            self.fetch = None
+
+    def own_keys(self, datastore: Datastore, owns: Callable[[bytes], bool]) -> Job[list[bytes]]:
+        """Return the next page of the shard's keys that the source owns too. An empty page needs no fetch."""
+        assert isinstance(self.cursor, int)
+        self.own_after, keys = yield from datastore.scan(self.cursor, 4 * PAGE_KEYS_MOST)
+        if not (keys := list(filter(owns, keys))):
+            self.cursor = self.own_after
+            if not self.cursor:
+                self.passes.popleft()
+        return keys
 
     def end_fetch(self) -> bool:
         """Return whether it was the last one."""
@@ -68,6 +95,12 @@ class Round:
             self.plan(is_full=True)
         return not self.sources
 
+    def page_of_keys(self, source: Shipper, values: RemoteValues, *, is_last: bool) -> Page:
+        """Return a page of Mode.RELOADS. It has no values, so it claims no writes."""
+        origin = source.incarnation[0]
+        origins = {origin: 0, **(self.notices if is_last else {})}
+        return Page(source.remote.place, origin, values, self.mode, {}, True, False, origins, is_last=is_last)
+
     def result(self, positions: Positions, stored: Mapping[int, int]) -> dict[int, int]:
         """Return the origins of the last page. `stored` are those before it."""
         if self.logged:
@@ -76,7 +109,45 @@ class Round:
             bases = {place: {one: n for one, n in seen.items() if is_base(n)} for place, seen in self.results.items()}
             return positions.raised(bases)
         origins = positions.raised(self.results) | self.notices
+        for origin in {one for seen in self.results.values() for one in seen if place_of(one) not in self.results}:
+            if place_of(origin) != positions.place and origins[origin] > stored.get(origin, 0):
+                origins[slot(Slot.PASSED, origin)] = origins[origin]
         if self.mode is Mode.FILLS:
             origins[slot(Slot.FILL)] = stored.get(slot(Slot.FILL), 0) // 2 * 2 + 2
             origins |= {slot(Slot.FLOOR, one): last for one, last in self.floor.items() if not is_base(last)}
         return origins | positions.new_base() if self.keeps_keys else origins
+
+
+def new_round(
+    mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int], *, is_outdated: bool
+) -> Round:
+    own, known = Round(mode, deque(Source(one, one.target) for one in sources), logged), set[int]()
+    for status in (one.status for one in sources if one.status):
+        known |= {status.origin, *status.origins}
+        if mode is Mode.RELOADS:
+            own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
+        else:
+            own.notices |= notices_of(status, stored)
+    own.keeps_keys = mode is Mode.FILLS and not (is_outdated or remote_origins(stored).keys() <= known)
+    return own
+
+
+def has_expired_keys(source: RemoteStatus, stored: Mapping[int, int], own: int) -> bool:
+    """Whether the source may have keys that have expired early here. It must first have the entries that wrote them."""
+    compared = stored.get(slot(Slot.EXPIRED, place_of(source.origin)), 0)
+    return compared < stored.get(slot(Slot.EXPIRED), 0) <= source.origins.get(own, 0)
+
+
+def notices_of(source: RemoteStatus, stored: Mapping[int, int]) -> dict[int, int]:
+    """Return the origins that record a look at the source's changed keys. `stored` are the shard's."""
+    found = {
+        slot(Slot.NOTICE, source.origin): source.origins.get(slot(Slot.NOTICE), 0),
+        slot(Slot.PASSED, source.origin, 1): stored.get(slot(Slot.PASSED, source.origin), 0),
+    }
+    return {name: number for name, number in found.items() if number}
+
+
+def has_notice(source: RemoteStatus, stored: Mapping[int, int]) -> bool:
+    """Whether the shard must look at the source's changed keys, although it lacks no write."""
+    merged = stored.get(source.origin, 0)
+    return any(stored.get(name, 0) < number <= merged for name, number in notices_of(source, stored).items())

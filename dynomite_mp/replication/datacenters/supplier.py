@@ -16,6 +16,7 @@ from dynomite_mp.replication.datacenters.marks import Marks, joined
 from dynomite_mp.replication.datacenters.origins import is_base
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
@@ -72,7 +73,7 @@ class Supplier:
         cursor, found = scan.cursor, dict[bytes, Marks]()
         if any(copy.log.index(copy.log.last) for _ in range(2)):  # otherwise an empty page shows the progress
             cursor, found = yield from self._small_page(scan)
-        keys = list(found)
+        keys = [] if fetch.which == Keys.EXPIRING else list(found)
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms())
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
@@ -82,6 +83,7 @@ class Supplier:
                 found[key].contains = joined(found[key].contains, vector)
         unmarked, values = Marks(), by_first_key(writes).items()
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
+        rows += [(key, [], b"") for key in found] if fetch.which == Keys.EXPIRING else ()
         seen = positions.now(fetch.place)
         floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
         moves = moves_in(copy.origins) | positions.flushes_in(copy.origins, fetch.place)
@@ -121,5 +123,7 @@ class Supplier:
         else:
             assert isinstance(cursor, int)
             after, keys = yield from self._copy.datastore.scan(cursor, scan.page_keys)
+        if keys and fetch.which == Keys.EXPIRING:
+            keys = yield from self._copy.datastore.expiring(keys, UNLIMITED)
         known = positions.marks_of(keys)
         return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}

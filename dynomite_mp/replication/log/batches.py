@@ -47,13 +47,13 @@ from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
-from dynomite_mp.replication.datacenters.origins import remote_origins
+from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
-from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
@@ -133,6 +133,8 @@ class Batches:
         if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
             operations.append((0, 0, batch.started_us, None, value_requests, AT_QUORUM))
         keys += notes
+        if self._exchange is not None and notes and notes[-1].startswith(EXPIRED) and not copy.datastore.evicts:
+            copy.origins = copy.origins_with(({slot(Slot.EXPIRED): copy.log.number_of(copy.log.last + 1)},))
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
             batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
@@ -164,6 +166,8 @@ class Batches:
                 self._unlogged.remove(asked)
                 batch.end_request(self._pop())
         yield from self._run(batch)
+        if first.request.kind == REMOTE:  # clients wait for one merge, however many datacenters send
+            self._postpone_merges()
         self.running = None
         return batch
 
@@ -259,6 +263,9 @@ class Batches:
         """Read a few more of the entries that a late write must be compared with. Return whether none is left."""
         if request.kind in (MERGE, VALUES):
             return self._merges.read_some(request)
+        if request.kind == REMOTE:
+            assert self._exchange is not None and self.running is not None
+            return self.running.arrivals is not None or self._exchange.has_read_log(origin, request)
         if request.kind != BLIND or self._is_recent(origin, request):
             return True
         missed = self._missed.get(origin)
@@ -274,6 +281,10 @@ class Batches:
         acknowledged = _acknowledgement(origin, blind)
         is_renamed = self._renamed.get(origin) == blind.number
         return not is_renamed and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
+
+    def _postpone_merges(self) -> None:
+        for origin in dict.fromkeys([asked.origin for asked in self.waiting if asked.request.kind == REMOTE]):
+            self._postpone(origin)
 
     def _postpone(self, origin: int) -> None:
         """Move that origin's requests behind all others."""
@@ -328,7 +339,7 @@ class Batches:
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         assert self._exchange is not None
         if batch.arrivals is None:
-            batch.arrivals = yield from self._exchange.arrivals(origin, request)
+            batch.arrivals = self._exchange.arrivals(request)
         loaded = self._exchange.history.loaded
         for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
             batch.add(self._executor.prepare_writes(writes), origin, request.number, request.timestamp, reply, source)

@@ -23,11 +23,14 @@ class LaterLogs:
         self._shard = shard
         self._datastore = datastore
         self._found: list[bytes] = []  # so that a replica that waits scans only once
+        self.has_earlier = False
+        """The last scan has found the position of an earlier generation."""
 
     def require_none(self) -> Job[None]:
         """Raise DatastoreTrouble. A log that is only prepared does not count, because its change may be aborted."""
         if not self._found or (yield from self._datastore.missing(self._found)):
             positions = yield from self._datastore.positions()
+            self.has_earlier = any(is_earlier_shard(name, self._shard) for name in positions)
             later = {name: record_in(one) for name, one in positions.items() if is_earlier_shard(self._shard, name)}
             self._found = [RESERVED + name.encode() for name, record in later.items() if record and record.seq > 1]
         if self._found:

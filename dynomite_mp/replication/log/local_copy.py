@@ -320,7 +320,7 @@ class LocalCopy:
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
-        self.may_be_outdated |= bool(self.remains)
+        self.may_be_outdated |= bool(self.remains) or (record is None and self._later_logs.has_earlier)
         if self._has_other_address and self._misses_acknowledged:
             log.warning("shard %s: `servers` has changed, and this datastore lacks the replica's writes", self.name)
             self.promise(has_other_datastore=True)

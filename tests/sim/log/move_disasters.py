@@ -192,6 +192,8 @@ class MovingDisaster(Disaster):
                     return
                 if (stuck := replica.remote_diagnosis()) and stuck.choices[-1].leader:
                     choice = next((one for one in stuck.choices if one.leader.endswith("@dc1")), stuck.choices[-1])
+                    if not choice.leader.endswith("@dc1") and self._waits_for_dc1():
+                        continue
                     self.note("the operator chooses", choice, "because", stuck.reason)
                     self._has_chosen_leader = True
                     machine.happen(machine.life, machine.node.decide, Decide((), choice.leader, False))
@@ -201,6 +203,12 @@ class MovingDisaster(Disaster):
                     self._has_chosen_leader = True
                     machine.happen(machine.life, replica.decide, (), stuck.choices[0].leader)
                     return
+
+    def _waits_for_dc1(self):
+        """Whether some shard offers dc1 as a choice, or is about to. Any other choice would give up writes of dc1."""
+        replicas = (own for one in self.world.machines.values() if one.node for own in one.node.replicas.values())
+        exchanges = filter(None, (getattr(one.role, "exchange", None) for one in replicas))
+        return any(source.remote.datacenter == "dc1" for one in exchanges for source in one.catch_up._blocked)
 
     def _judge(self):
         world = self.world

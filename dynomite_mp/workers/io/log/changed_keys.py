@@ -33,6 +33,7 @@ CREATE TABLE IF NOT EXISTS span (id INTEGER PRIMARY KEY, after INTEGER, through 
 HEAD: Final = 0
 """The key of the first row. SQLite sorts a number before any bytes."""
 SELECT: Final = "SELECT key, following, seq, timestamp, marks, sum FROM changes"
+BEGIN: Final = "SAVEPOINT keys"  # outside a transaction, each SELECT would lock and check the file
 STORE: Final = "INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?, ?)"
 
 Row = tuple[Any, ...]
@@ -79,6 +80,7 @@ class ChangedKeysFile:
 
     def add(self, through: int, rows: Mapping[bytes, Change]) -> None:
         with self._checked(), self._open() as connection:
+            connection.execute(BEGIN)
             connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
             connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, self.span[0], through))
             self.span = self.span[0], through
@@ -102,7 +104,8 @@ class ChangedKeysFile:
 
     def get(self, keys: Iterable[bytes]) -> dict[bytes, Change]:
         if self._connection is not None:
-            with self._checked():
+            with self._checked(), self._connection as connection:
+                connection.execute(BEGIN)
                 return {key: Change(*row[2:]) for key in keys if (row := self._at_or_before(key))[0] == key}
         return {}
 

@@ -1,6 +1,7 @@
 """The scratch file of a leader's merge history: an SQLite table of the writes of a long outage, by key.
 
 It is only an index of the log. So it has no journal and no name, and its space is free as soon as it is closed.
+Nothing is committed, so SQLite writes a page only when its cache is full.
 """
 
 import errno
@@ -15,6 +16,7 @@ from dynomite_mp.replication.log.ports import Note, NoteKind
 
 SCHEMA: Final = """
 PRAGMA synchronous = OFF;
+PRAGMA secure_delete = OFF;
 PRAGMA journal_mode = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
 CREATE TABLE notes (key BLOB, kind INTEGER, number INTEGER, seq INTEGER, clock INTEGER, sum INTEGER, note BLOB);
@@ -48,7 +50,8 @@ class ScratchFile:
         numbered = list(enumerate(notes, self._count))
         rows = ((key, int(kind), at, *when, checksum_of(note), note) for at, (key, kind, *when, note) in numbered)
         self._count += len(notes)
-        with _as_os_error(), self._connection as connection:
+        connection = self._connection
+        with _as_os_error():
             connection.executemany("INSERT INTO notes VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
             lasts = {(key, int(kind)): (at, clock) for at, (key, kind, _, clock, _) in numbered if kind}.items()
             overwrite = NoteKind.OVERWRITE

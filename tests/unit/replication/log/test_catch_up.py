@@ -1,13 +1,17 @@
 """Datacenters that are lost, replaced, restored, or partitioned for longer than their logs reach, in the simulator."""
 
 import copy
+from collections import Counter
+from random import Random
 
 import pytest
 
 from dynomite_mp.datastore.redis import store
+from dynomite_mp.protocol.log.framing import compressed
 from dynomite_mp.protocol.log.messages import REMOTE, Decide
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import supplier
+from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
@@ -180,6 +184,35 @@ def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
     settled(world)
     assert max(sizes) < 40_000, "450 kB were written"
     assert (stored(one, "k9")[:3], stored(one, "n0")) == (b"dc3", b"150")
+
+
+def test_no_transaction_waits_for_the_whole_merge_history(monkeypatch):
+    world, one, *others = datacenters(3, limits=Limits(history_bytes=60_000))
+    heals, note, batches = list(map(isolate, others)), MergeHistory.note, []
+    for number in range(100):
+        write(one, f"INCR n{number % 3}")
+        for other in others:  # the writes of the first one move the history to the disk
+            write(other, f"SET k{number} {'x' * 1000}")
+
+    def counted(history, entry):
+        if history is leader(one).exchange.history:
+            batches.append(leader(one)._batches.running)
+        note(history, entry)
+
+    monkeypatch.setattr(MergeHistory, "note", counted)
+    with monkeypatch.context() as slow:  # so that the whole backlog is there at once
+        slow.setattr(leader(one).exchange, "release", list)
+        for heal in heals:
+            heal()
+        world.run(0.8)
+    settled(world)
+    assert len(batches) > 200 and max(Counter(filter(None, batches)).values(), default=0) < 50
+
+
+def test_a_large_frame_is_compressed_only_if_that_saves_much():
+    frame = b"".join(bytes(50) + Random(number).randbytes(1000) for number in range(100))
+    assert compressed(frame) is frame
+    assert len(compressed(frame.hex().encode())) < 1.3 * len(frame)
 
 
 def test_nothing_is_merged_if_both_tables_overflow_until_an_operator_chooses():

@@ -6,6 +6,7 @@ import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters import catch_up
+from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.workers.io.log.report import recovery_rows
@@ -264,3 +265,137 @@ def test_a_rollback_is_noticed_from_a_later_origin_of_the_shard():
     world.run(8)
     settled(world)
     assert [stored(third, "a"), stored(holder, "after")] == [b"lost", b"v"]
+
+
+def test_a_catch_up_starts_again_if_the_shard_notices_its_rollback_meanwhile():
+    world, one, source, holder = datacenters(3, limits=SHORT_LOG)
+    write(one, "SET before v")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    source.kill()
+    write(one, "SET lost v")
+    world.run(0.3)
+    one.kill()
+    heal = isolate(holder)
+    source.start()
+    overflow(source)
+    one.store.keys, one.disks = keys, disks
+    next_job = Supplier.next_job
+
+    def unless_source(self, clock):
+        return None if self._env.me == source.member else next_job(self, clock)
+
+    with (
+        mock.patch.object(Supplier, "next_job", unless_source),
+        mock.patch.object(Peering, "_is_meeting", property(lambda self: self._env.me == one.member)),
+    ):
+        one.start()
+        assert world.run(1, lambda: leader(source).exchange._supplier._scans)
+        heal()
+        assert world.run(1.5, lambda: stored(source, "lost"))
+    world.run(3)
+    settled(world)
+    assert stored(one, "lost") == b"v"
+
+
+def test_a_rollback_is_noticed_from_entries_that_are_not_merged_yet():
+    world, one, other = datacenters()
+    write(one, "SET before v")
+    settled(world)
+    keys, disks = one.store.snapshot(), one.files()
+    with mock.patch.object(leader(other).exchange, "release", list):
+        write(one, "SET lost v")
+        world.run(0.3)
+        one.kill()
+        one.store.keys, one.disks = keys, disks
+        one.start()
+        world.run(1)
+    world.run(3)
+    settled(world)
+    assert stored(one, "lost") == b"v"
+
+
+def test_an_entry_brings_back_no_deleted_key_during_a_scan_of_all_keys():
+    world, one, writer, source = datacenters(3)
+    write(one, "SET before v")
+    settled(world)
+    one.kill()
+    write(writer, "SET k v")
+    world.run(0.3)
+    write(source, "DEL k", "SET filler v")
+    world.run(0.3)
+    source.kill()
+    source.disks = {}
+    source.start()
+    world.run(1)
+    release, lacking = Peering.release, catch_up.CatchUp._lacking
+
+    def behind_scans(self):
+        own = self.catch_up._round
+        return release(self) if self._env.me != one.member or (own and own.is_full and len(own.passes) == 1) else []
+
+    def at_source(self, shipper, *others):
+        return lacking(self, shipper, *others) if shipper.remote.datacenter == source.datacenter else {}
+
+    with (
+        mock.patch.object(Peering, "release", behind_scans),
+        mock.patch.object(catch_up.CatchUp, "_lacking", at_source),
+    ):
+        one.start()
+        world.run(3)
+    settled(world)
+    assert stored(one, "k") is None
+
+
+def test_a_request_for_a_value_is_answered_if_a_catch_up_from_a_third_datacenter_passes_over_it():
+    world, writer, asker, third = datacenters(3)
+    write(writer, "SET {k}new new", "SET k old")
+    settled(world)
+    with mock.patch.object(leader(writer).exchange, "hold"):
+        write(asker, "SET filler v")
+        world.run(0.3)
+        asker.kill()
+    asker.disks = {}
+    write(writer, "RENAME {k}new k")
+    with mock.patch.object(catch_up.CatchUp, "_choose"):
+        world.run(4)
+    (source,) = (one for one in leader(writer).exchange.shippers if one.remote.datacenter == third.datacenter)
+    with mock.patch.object(Supplier, "next_job", return_value=None):
+        leader(writer).exchange.catch_up._start(catch_up.Mode.MERGES, [source])
+        asker.start()
+        world.run(1.5)
+    assert stored(asker, "k") == b"old"
+    world.run(2)
+    assert stored(asker, "k") == b"new"
+
+
+def test_two_datacenters_that_have_skipped_a_rename_do_not_undo_it_while_its_writer_is_absent():
+    world, writer, *others = datacenters(3, limits=SHORT_LOG)
+    write(writer, "SET {k}new new", "SET k old")
+    settled(world)
+    with mock.patch.object(leader(writer).exchange, "release", list):
+        write(others[0], "SET {k}new concurrent")
+        world.run(0.3)
+        write(writer, "RENAME {k}new k")
+        world.run(0.3)
+        writer.kill()
+    world.run(6)
+    overflow(*others)
+    writer.start()
+    world.run(3)
+    settled(world)
+    assert stored(writer, "k") == b"new"
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_keys_that_a_wrong_clock_has_expired_return_from_another_datacenter(count):
+    world, one, *_ = datacenters(count)
+    write(one, *(f"SET k{number} v EX 100" for number in range(20)))
+    settled(world)
+    one.clock_offset_us = 120_000_000
+    one.store.execute([b"SCAN", b"0"], one.wall_us() // 1000)  # Redis expires keys in the background
+    world.run(1)
+    one.clock_offset_us = 0
+    world.run(5)
+    settled(world)
+    assert [stored(one, f"k{number}") for number in range(20)] == [b"v"] * 20

@@ -127,6 +127,22 @@ def test_a_machine_that_is_restored_from_before_a_switch_is_synced():
     assert world.misplaced() == []
 
 
+def test_an_older_datastore_without_keys_of_its_new_shards_deletes_the_others():
+    world = filled()
+    machine = world.members[1]
+    keys = machine.store.snapshot()
+    world.change(add=[("dc1", "r1")], rate=0)
+    assert world.run(60, world.is_settled)
+    for key in machine.store.keys.values:
+        keys.delete(key)
+    machine.stop_store()
+    machine.store.keys = keys
+    machine.start_store()
+    world.run(3)
+    assert world.run(60, world.is_settled)
+    assert world.misplaced() == []
+
+
 def test_a_node_that_loses_its_data_dir_at_the_switch_deletes_the_keys_that_it_has_given_away():
     world = filled()
     machine = world.members[1]
