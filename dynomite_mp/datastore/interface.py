@@ -156,6 +156,12 @@ class FlushRules(Protocol):
     def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
         """Return a flush that keeps those keys. With `ranges`, it keeps the keys of all other tokens too."""
 
+    def miss(self, key: bytes) -> Write:
+        """Return a deletion that loses to every concurrent write."""
+
+    def overdue_us(self, command: bytes) -> int:
+        """Return how long after its deadline that flush was sent."""
+
     def finish_flush(self) -> Job[None]:
         """Delete what an interrupted flush has left. The caller ends the transaction with `save`."""
 

@@ -23,6 +23,7 @@ KEY_IN_LINE: Final = base64.b64encode(KEY)
 READ: Final = line_of(b"mg", KEY, b"v f t")
 VALUE: Final = re.compile(rb"(\d{1,18}) (\d{1,19}) (.*)", re.DOTALL)
 RELATIVE_MOST_MS: Final = 30 * 86_400_000  # a larger delay is a Unix time
+EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
 NOISE_MS: Final = 100  # a smaller change of the clock leaves the item equal in all replicas
 
 
@@ -44,11 +45,12 @@ def _flush_in(value: bytes) -> DelayedFlush | None:
 
 
 def with_deadline(command: bytes, now_ms: int) -> bytes:
-    """Return a command for the item, with its delay counted from `now_ms`."""
+    """Return a command for the item, with its delay counted from `now_ms`. A past deadline becomes due now."""
     flush = _flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
-    if flush is None or flush.deadline_ms > RELATIVE_MOST_MS:
+    if flush is None:
         return command
-    return flush._replace(deadline_ms=now_ms + flush.deadline_ms).request()
+    deadline_ms = flush.deadline_ms + (0 if flush.deadline_ms > RELATIVE_MOST_MS else now_ms)
+    return flush._replace(deadline_ms=max(deadline_ms, now_ms + EARLY_MS)).request()
 
 
 class DelayedFlushItem:

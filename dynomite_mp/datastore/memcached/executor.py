@@ -35,6 +35,7 @@ from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
+    FLUSH_START,
     HIT,
     OVERWRITES,
     Words,
@@ -119,9 +120,10 @@ class MemcacheExecutor:
         return {}
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
-        if not self._keyspace.is_flush_allowed and (command == FLUSH or words_in(command)[1:2] == [DELAYED_FLUSH]):
+        is_flush = command.startswith(FLUSH_START)
+        if not self._keyspace.is_flush_allowed and (is_flush or words_in(command)[1:2] == [DELAYED_FLUSH]):
             return Work(False, (), [], len(command), reply=FLUSH_OFF + b"\r\n")
-        if command == FLUSH:
+        if is_flush:
             return self.prepare_writes([self._keyspace.flush_except(())])
         command = absolute_request(command, now_ms)
         words = words_in(command)
@@ -344,7 +346,7 @@ def _writes_of(
     if name in OVERWRITES:
         if reply.startswith((b"CLIENT_ERROR", b"ERROR")):
             return [], ()
-        command = deletion(key) if name == b"mc:md" else step.command
+        command = deletion(key) if name == b"mc:md" and step.may_copy else step.command
         return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
     if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
         return _touches(words, reply)

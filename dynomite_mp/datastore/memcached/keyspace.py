@@ -5,8 +5,9 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
+from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
-from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion
+from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, miss
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, OVERWRITE, RESERVED, Write, unpack
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
@@ -51,6 +52,12 @@ class Keyspace:
     def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
         """A follower of release 0.3.0 keeps nothing, as if it had evicted those items."""
         return OVERWRITE, 0, (), FLUSH, pack((sorted(kept), ranges)) if kept or ranges else b"", 0
+
+    def miss(self, key: bytes) -> Write:
+        return (*miss(key)[:4], NO_COPY, 0)
+
+    def overdue_us(self, command: bytes) -> int:
+        return 1000 * int(words_in(command)[1])
 
     def finish_flush(self) -> Job[None]:
         """The keys that it was to keep are unknown. They may become misses, but a delayed flush must not be lost."""

@@ -36,7 +36,8 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 NEVER: Final = -1
 ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")
 NO_COPY: Final = b"no copy"
-"""In the fifth field of a merged change: the sender's item is outdated. The executor reads it, and never logs it."""
+"""In the fifth field of a merged change: the sender's item is outdated. In that of a miss: it is logged as a miss, and
+not as a deletion. The executor reads this value, and never logs it."""
 
 
 class ItemConflicts:

@@ -36,6 +36,8 @@ Words = list[bytes]
 HIT: Final = b"HD"
 END: Final = b"END\r\n"
 FLUSH: Final = request(b"mc:flush_all", b"0")
+FLUSH_START: Final = FLUSH.removesuffix(b"$1\r\n0\r\n")
+"""In a request to the leader, the number after it says by how many milliseconds a delayed flush is overdue."""
 BLIND_BYTES_MOST: Final = 256 << 10
 """A leader whose memcached may refuse an item of this size reports itself as full, which stops blind writes."""
 OVERWRITES: Final = frozenset({b"mc:set", b"mc:ms", b"mc:put", b"mc:delete", b"mc:md"})

@@ -51,13 +51,14 @@ class Flushes:
         self.is_ready = next(iter(self._due.values())).read_some()
         yield from self._copy.datastore.pause()
 
-    def take(self) -> Job[tuple[int, int, Write]]:
-        """Return the slot, the time and the write of a flush, for the next transaction."""
+    def take(self) -> Job[tuple[int, int, Write, list[Write]]]:
+        """Return the slot, the time, the write and the misses of a flush, for the next transaction."""
         name, later = next(iter(self._due.items()))
         while not later.read_some():
             yield from self._copy.datastore.pause()
         ranges = self._shards[name].ranges
-        return name, later.timestamp, later.flush(() if _includes(ranges, self._shard.ranges) else ranges)
+        misses = [one for one in later.misses() if self._owns[name](one[KEYS][0])]
+        return name, later.timestamp, later.flush(() if _includes(ranges, self._shard.ranges) else ranges), misses
 
     def finish(self, name: int) -> None:
         """The transaction has run."""

@@ -26,6 +26,7 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Operation,
     Write,
+    entry_of,
 )
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
@@ -45,7 +46,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
-from dynomite_mp.replication.datacenters.exchange import Peering
+from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -85,6 +86,8 @@ class Batches:
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
         self._positions = Positions(env, shard, copy)
         self._merges = Merges(env, copy, self._executor, self._positions.place)
+        newest = copy.log.read(copy.log.last, 0) if env.remote and exchange is None else []
+        self._last_clock = entry_of(newest[0]).clock if newest else 0
         self._merges_flushes = copy.datastore.flush_rules is not None
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -300,11 +303,19 @@ class Batches:
 
     def _add_command(self, batch: Batch, work: Work, origin: int, request: Request) -> None:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
-        batch.add(work, origin, request.number, batch.started_us, None, source)
+        timestamp = batch.started_us
+        if work.has_other_keys and (rules := self._copy.datastore.flush_rules):
+            # The other side of a partition may have carried out a delayed flush on time, and have newer values.
+            timestamp -= rules.overdue_us(request.payload)
+            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock(batch)
+            self._merges.note_flush(batch, clock, starts_hand_over=source == AT_ONE and timestamp == batch.started_us)
+        batch.add(work, origin, request.number, timestamp, None, source)
         batch.has_commands |= not work.is_overwrite
-        if work.has_other_keys and self._merges_flushes:
-            self._merges.note_flush(batch, self._exchange.now_us() + 1 if self._exchange else batch.started_us, source)
         self._overwrites.note(work.keys if work.is_overwrite else work.overwritten, batch.started_us, origin, False)
+
+    def _isolated_clock(self, batch: Batch) -> int:
+        """Clocks rise within a log, also if another datacenter's clock is ahead."""
+        return max(batch.started_us, self._last_clock + RANKS)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
@@ -356,9 +367,10 @@ class Batches:
         return self._copy_page() if self._exchange.has_page else None
 
     def _flush(self, flushes: Flushes) -> Job[Batch]:
-        name, timestamp, write = yield from flushes.take()
+        name, timestamp, write, misses = yield from flushes.take()
         batch = Batch(self._env.wall_us())
-        batch.add(self._executor.prepare_writes([write]), 0, 0, min(timestamp, batch.started_us), None, AT_QUORUM)
+        for writes in filter(None, ([write], misses)):
+            batch.add(self._executor.prepare_writes(writes), 0, 0, min(timestamp, batch.started_us), None, AT_QUORUM)
         batch.origins[name], batch.has_commands = timestamp, True
         yield from self._run(batch)
         flushes.finish(name)
@@ -459,7 +471,8 @@ class Batches:
             batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
             seen = remote_origins(origins) | self._positions.flushes_in(origins)
-            batch.entry = batch.entry._replace(clock=batch.started_us, seen=seen, is_sent=True)
+            self._last_clock = self._isolated_clock(batch)
+            batch.entry = batch.entry._replace(clock=self._last_clock, seen=seen, is_sent=True)
 
 
 def _has_write_without_keys(works: list[Work]) -> bool:

@@ -5,6 +5,8 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Ranges
 from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
+    AT_QUORUM,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -17,6 +19,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 
 ROWS_AT_ONCE: Final = 2000
 
@@ -37,6 +40,7 @@ class LaterKeys:
         self._scan = Scan(fork, fork)
         self._cursor: bytes | None = None  # in the table of changed keys
         self._keys: set[bytes] = set()
+        self._late: set[bytes] = set()  # stored before the flush, and logged after it
 
     def _clock_at(self, seq: int) -> int:
         return next((entry_of(one).clock for one in self._log.read(seq, 0)), 0)
@@ -57,13 +61,21 @@ class LaterKeys:
         return self._cursor is None and scan.seq >= log.last
 
     def _note(self, entry: Entry) -> None:
-        for _, _, timestamp, _, writes, source in entry.operations:
-            # Other datacenters know an own write only by the clock of its entry.
-            when = entry.clock if self._is_remote and source != FROM_REMOTE else timestamp
+        for _, _, timestamp, reply, writes, source in entry.operations:
+            is_direct = source in (AT_ONE, AT_QUORUM) and reply != BLIND_REPLY
+            when = entry.clock if self._is_remote and is_direct else timestamp
+            is_late = source != FROM_REMOTE and when < self.timestamp <= entry.clock
             note = self._keys.update if when >= self.timestamp else self._keys.difference_update
+            note_late = self._late.update if is_late else self._late.difference_update
             for write in writes if source != FROM_REMOTE_VALUE else ():
                 if write[KIND] != RESTATE and self._rules.is_whole(write):
                     note(write[KEYS])
+                    note_late(write[KEYS])
+
+    def misses(self) -> list[Write]:
+        """Return deletions for the other datacenters. They know a write only by the clock of its entry, so they keep
+        an older one that has reached this log late, from an outbox or a hand-over."""
+        return [self._rules.miss(key) for key in sorted(self._late - self._keys)]
 
     def flush(self, ranges: Ranges = ()) -> Write:
         return self._rules.flush_except(self._keys, ranges)

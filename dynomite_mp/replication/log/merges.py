@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
-from dynomite_mp.protocol.log.entries import AT_QUORUM, KEYS, TIMESTAMP, WRITES, Operation, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, TIMESTAMP, WRITES, Operation, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, VALUES
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
@@ -63,11 +63,11 @@ class Merges:
             source.flush = request.number, LaterKeys(self._copy, timestamp, request.since)
         return source.merge.read_some() & source.flush[1].read_some()
 
-    def note_flush(self, batch: Batch, timestamp: int, source: int) -> None:
+    def note_flush(self, batch: Batch, timestamp: int, *, starts_hand_over: bool) -> None:
         """Store a flush among the origins, where other datacenters and a hand-over find it without the log."""
         name = slot(Slot.FLUSH, self._place)
         batch.origins[name] = max(timestamp, self._copy.origins.get(name, 0) + 1)
-        if source != AT_QUORUM:
+        if starts_hand_over:
             batch.origins[slot(Slot.FLUSH, self._place, 1)] = self._copy.log.last + 1
 
     def add(self, batch: Batch, origin: int, request: Request) -> Job[None]:
@@ -103,6 +103,9 @@ class Merges:
         (_, later), source.flush, name = source.flush, None, request.payload[0]
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
-        self.note_flush(batch, max([later.timestamp, *shared]), AT_QUORUM)
+        own = slot(Slot.FLUSH, self._place)  # it stays if this side has flushed later
+        batch.origins[own] = max(later.timestamp, *shared or [self._copy.origins.get(own, 0) + 1])
         source.merge.note_flush(later.timestamp)
+        if self._env.remote and (misses := later.misses()):
+            batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)
         batch.has_commands = True

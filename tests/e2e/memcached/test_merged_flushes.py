@@ -4,14 +4,17 @@ import itertools
 import os
 import shutil
 import signal
+import time
 from pathlib import Path
 
 import pytest
 
 from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
+from tests.kit.faults import signal_all
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.memcached_commands import store_of
+from tests.kit.wall_clock import give_own_clock, set_clock
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 TWO = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
@@ -142,12 +145,73 @@ def test_a_merged_flush_keeps_later_adds(layout):
         wait_held(cluster.nodes, {b"counter": b"6", b"lock": b"1", b"last": b"1"}, b"old")
 
 
+def test_a_flush_deletes_an_older_item_that_another_datacenter_has_merged_after_it():
+    with started({**TWO, **LAYOUTS["1x3"]}) as cluster:
+        cluster.wait_leading()
+        first, *others, remote = cluster.nodes
+        with Text(first.host) as here, Text(remote.host) as there:
+            add(here, b"shared")
+            wait_held(cluster.nodes, {b"shared": b"1"})
+            set_links("down", [remote], [first, *others])
+            set_links("down", [first], others)
+            wait_for(lambda: "isolated" in roles(first), 30, "an isolated leader")
+            add(here, b"old")
+            assert there.call(b"flush_all") == b"OK\r\n"
+            add(here, b"new")
+        set_links("up", [first], others)
+        wait_held(others, {b"new": b"1"})
+        set_links("up", [remote], [first, *others])
+        wait_held(cluster.nodes, {b"new": b"1"}, b"shared", b"old")
+
+
+def test_an_isolated_leader_flushes_a_datacenter_whose_clock_is_ahead():
+    def prepare(nodes):
+        give_own_clock(nodes[2])
+        set_clock(nodes[2], 600)
+
+    with started({**TWO, **LAYOUTS["1x2"]}, prepare=prepare) as cluster:
+        cluster.wait_leading()
+        first, second, remote = cluster.nodes
+        with Text(first.host) as here, Text(remote.host) as there:
+            add(there, b"old")
+            wait_held(cluster.nodes, {b"old": b"1"})
+            second.kill()
+            wait_for(lambda: "isolated" in roles(first), 30, "an isolated leader")
+            assert here.call(b"flush_all") == b"OK\r\n"
+            add(here, b"new")
+        second.start()
+        wait_held(cluster.nodes, {b"new": b"1"}, b"old")
+
+
 def test_a_delayed_flush_waits_for_no_other_datacenter():
     with started(TWO, write_consistency="DC_EACH_SAFE_QUORUM") as cluster, Text(cluster.nodes[0].host) as client:
         wait_for(lambda: client.set(b"old", b"1") == b"STORED\r\n", 30, "both datacenters")
         assert client.call(b"flush_all 4") == b"OK\r\n"
         cluster.nodes[1].kill()
         wait_held(cluster.nodes[:1], {}, b"old")
+
+
+def test_an_overdue_flush_of_an_isolated_leader_keeps_the_newer_items_of_the_majority():
+    with started(LAYOUTS["1x3"]) as cluster:
+        cluster.wait_leading()
+        first, *others = cluster.nodes
+        with Text(first.host) as here, Text(others[0].host) as there:
+            add(there, b"old")
+            wait_held(cluster.nodes, {b"old": b"1"})
+            assert there.call(b"flush_all 3") == b"OK\r\n"
+            passed_s, processes = time.monotonic() + 4, first.processes()
+            set_links("down", [first], others)
+            signal_all(processes, signal.SIGSTOP)
+            try:
+                wait_held(others, {}, b"old")
+                wait_for(lambda: time.monotonic() > passed_s, 30, "the deadline")
+                add(there, b"new")
+            finally:
+                signal_all(processes, signal.SIGCONT)
+            wait_held([first], {}, b"old")
+            add(here, b"last")
+        set_links("up", [first], others)
+        wait_held(cluster.nodes, {b"new": b"1", b"last": b"1"}, b"old")
 
 
 def test_a_node_finishes_a_merged_flush_after_a_crash():

@@ -20,7 +20,13 @@ from typing import Any, Final
 
 from dynomite_mp import __version__
 from dynomite_mp.config.reading import Config
-from dynomite_mp.datastore.memcached.delayed_flush import KEY, RELATIVE_MOST_MS, DelayedFlush, DelayedFlushItem
+from dynomite_mp.datastore.memcached.delayed_flush import (
+    EARLY_MS,
+    KEY,
+    RELATIVE_MOST_MS,
+    DelayedFlush,
+    DelayedFlushItem,
+)
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import FLUSH
@@ -49,7 +55,6 @@ ARRIVAL_S, FLUSH_S, LOOK_S = 0.2, 2.0, 0.005
 PAGE_S: Final = 600.0  # the first page waits for a datastore to list all its keys
 LEVELS: Final = {Consistency.DC_ONE: AT_ANY, Consistency.DC_EACH_SAFE_QUORUM: AT_EVERY_DATACENTER}
 FLUSHES_KEPT: Final = 1024
-EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
 WATCHED_MS, RETRY_S = 2000, 1.0  # the first is longer than a tick
 
 
@@ -201,7 +206,7 @@ class MemcacheDispatcher:
         near, remote = ({tuple(node.tokens) for node in side} for side in (context.near, context.remote))
         return await self._delete_each(session) if has_older or not (near == remote or context.has_one_owner) else b""
 
-    async def _flush_by_log(self, session: Session | None, number: int) -> bytes:
+    async def _flush_by_log(self, session: Session | None, number: int, overdue_s: float = 0.0) -> bytes:
         """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush.
 
         A delayed flush has no session. Its client has the reply, so it waits for no other datacenter.
@@ -211,7 +216,8 @@ class MemcacheDispatcher:
         if session is None and wanted == AT_EVERY_DATACENTER:
             wanted = AT_MAJORITY
         level = AT_MAJORITY if any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")) else wanted
-        while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level)) == [b""]:
+        command = request(b"mc:flush_all", b"%d" % max(1000 * overdue_s, 0)) if level == AT_ANY else FLUSH
+        while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level, command)) == [b""]:
             await asyncio.sleep(LOOK_S)
         if said == [error_line("no_majority")] and wanted == AT_ANY:
             return await self._delete_each(session) or OK
@@ -263,11 +269,12 @@ class MemcacheDispatcher:
 
     async def _flush_when_due(self, flush: DelayedFlush, left_ms: int) -> None:
         """While the item is there, its leader tries again at a tick. Afterwards, only this task knows of the flush."""
+        deadline_s = self.context.loop.time() + left_ms / 1000
         await asyncio.sleep(max(left_ms - EARLY_MS, 0) / 1000)
         if self._delayed_flush(only_led=True) == flush:
             if flush.number not in self._flushed and (refusal := await self._prepare_flush(None, flush.number)):
                 log.warning("a delayed flush_all may miss other datacenters: %s", refusal.strip().decode("latin-1"))
-            while await self._flush_by_log(None, flush.number) != OK:
+            while await self._flush_by_log(None, flush.number, self.context.loop.time() - deadline_s) != OK:
                 self._flushes.pop(flush.number, None)
                 if self._delayed_flush() == flush:
                     break
@@ -289,7 +296,9 @@ class MemcacheDispatcher:
         is_wanted = datacenter != self.context.config.datacenter and now_s is not None and now_s < until_s
         return self._flush_shards(number, only_led=True) if is_wanted else None
 
-    def _flush_shards(self, number: int, level: int = AT_MAJORITY, *, only_led: bool = False) -> bytes | None:
+    def _flush_shards(
+        self, number: int, level: int = AT_MAJORITY, command: bytes = FLUSH, *, only_led: bool = False
+    ) -> bytes | None:
         """Start that flush if it is new. Return nothing until every shard has answered, then OK or an error."""
         if self._service is None:
             return None
@@ -312,7 +321,7 @@ class MemcacheDispatcher:
 
             node.read_clock()
             for name, coordinator in coordinators.items():
-                coordinator.submit(partial(note, name), FLUSH, -1, is_write=True, level=level, protocol=0)
+                coordinator.submit(partial(note, name), command, -1, is_write=True, level=level, protocol=0)
             self._log_path.wake()
         return self._flushes[number].result() if self._flushes[number].done() else b""
 
