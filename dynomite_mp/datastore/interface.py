@@ -157,10 +157,13 @@ class FlushRules(Protocol):
         """Return a flush that keeps those keys. With `ranges`, it keeps the keys of all other tokens too."""
 
     def miss(self, key: bytes) -> Write:
-        """Return a deletion that loses to every concurrent write."""
+        """Return a deletion that loses to every concurrent write, as the key's earlier writes then do."""
 
-    def overdue_us(self, command: bytes) -> int:
-        """Return how long after its deadline that flush was sent."""
+    def delay_of(self, command: bytes) -> tuple[int, int]:
+        """Return by how many microseconds a delayed flush is overdue, and its id. Both are 0 for any other flush."""
+
+    def repeated_flush(self) -> Work:
+        """Return the work that only answers a flush, because the log has it already."""
 
     def finish_flush(self) -> Job[None]:
         """Delete what an interrupted flush has left. The caller ends the transaction with `save`."""

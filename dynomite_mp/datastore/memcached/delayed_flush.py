@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
 from dynomite_mp.protocol.memcache.forms import text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, put
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 KEY: Final = b"\xffdyno: delayed flush"  # no text command can name a key with a space
@@ -37,6 +38,11 @@ class DelayedFlush(NamedTuple):
 
     def request(self) -> bytes:
         return put(KEY, Item(b"%d %d %b" % self, 0, 0))
+
+    def command(self, overdue_s: float) -> bytes:
+        """Return the flush for the leaders. Its id rises with the deadline, because a shard keeps only the highest."""
+        flush_id = self.deadline_ms << 16 | self.number & 0xFFFF
+        return request(b"mc:flush_all", b"%d %d" % (max(1000 * overdue_s, 0), flush_id))
 
 
 def _flush_in(value: bytes) -> DelayedFlush | None:

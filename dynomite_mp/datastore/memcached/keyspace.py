@@ -7,8 +7,9 @@ from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
 from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
-from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, miss
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, OVERWRITE, RESERVED, Write, unpack
+from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, flushed_miss
+from dynomite_mp.datastore.work import Work
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, MODIFY, OVERWRITE, RESERVED, Write, unpack
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import item_in, peek_line, put
@@ -54,10 +55,14 @@ class Keyspace:
         return OVERWRITE, 0, (), FLUSH, pack((sorted(kept), ranges)) if kept or ranges else b"", 0
 
     def miss(self, key: bytes) -> Write:
-        return (*miss(key)[:4], NO_COPY, 0)
+        return MODIFY, 0, (key,), flushed_miss(key), NO_COPY, 0
 
-    def overdue_us(self, command: bytes) -> int:
-        return 1000 * int(words_in(command)[1])
+    def delay_of(self, command: bytes) -> tuple[int, int]:
+        overdue_ms, _, flush_id = words_in(command)[1].partition(b" ")
+        return 1000 * int(overdue_ms), int(flush_id or 0)
+
+    def repeated_flush(self) -> Work:
+        return Work(False, (), [], len(FLUSH), reply=b"OK\r\n")
 
     def finish_flush(self) -> Job[None]:
         """The keys that it was to keep are unknown. They may become misses, but a delayed flush must not be lost."""

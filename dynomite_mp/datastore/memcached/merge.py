@@ -17,7 +17,16 @@ docs/memcached.md states the rules for users.
 
 from typing import Final
 
-from dynomite_mp.datastore.memcached.writes import MARKS, Words, addition, deletion, flags_in, is_miss, stored_item
+from dynomite_mp.datastore.memcached.writes import (
+    MARKS,
+    Words,
+    addition,
+    deletion,
+    flags_in,
+    flushed_miss,
+    is_miss,
+    stored_item,
+)
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     CREATE,
@@ -44,6 +53,9 @@ class ItemConflicts:
     """See datastore.interface.Conflicts. The fields describe the writes of the leader's side."""
 
     def __init__(self) -> None:
+        self._reset()
+
+    def _reset(self) -> None:
         self._last = self._replaced = self._expiry_set = self._stored = NEVER
         self._is_written = self._is_added = self._is_deleted = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
@@ -56,6 +68,8 @@ class ItemConflicts:
         kind, database, keys, command, increment, _ = write
         if kind == RESTATE or (is_miss(write) and not is_merged):
             self._add = b""
+            if command == flushed_miss(keys[0]):
+                self._reset()
         if kind in (REPLAY, RESTATE, EXPECT) or is_miss(write):
             return
         words = words_in(command)

@@ -37,7 +37,7 @@ HIT: Final = b"HD"
 END: Final = b"END\r\n"
 FLUSH: Final = request(b"mc:flush_all", b"0")
 FLUSH_START: Final = FLUSH.removesuffix(b"$1\r\n0\r\n")
-"""In a request to the leader, the number after it says by how many milliseconds a delayed flush is overdue."""
+"""A delayed flush has another argument: see DelayedFlush.command."""
 BLIND_BYTES_MOST: Final = 256 << 10
 """A leader whose memcached may refuse an item of this size reports itself as full, which stops blind writes."""
 OVERWRITES: Final = frozenset({b"mc:set", b"mc:ms", b"mc:put", b"mc:delete", b"mc:md"})
@@ -81,6 +81,11 @@ def deletion(key: bytes) -> bytes:
 def miss(key: bytes) -> Write:
     """Return the write of a command that has found no item. It deletes the item wherever it has not been evicted."""
     return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key)), b"", 0
+
+
+def flushed_miss(key: bytes) -> bytes:
+    """Return the command of a miss which says that a flush has undone this side's writes of the key."""
+    return request(b"mc:md", key, line_of(b"md", key, b"Oflush"))
 
 
 def is_miss(write: Write) -> bool:

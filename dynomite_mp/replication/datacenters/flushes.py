@@ -25,7 +25,7 @@ from dynomite_mp.replication.log.shards import Shard
 
 class Flushes:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions) -> None:
-        self._copy, self._shard, self._positions = copy, shard, positions
+        self._env, self._copy, self._shard, self._positions = env, copy, shard, positions
         shards = {positions.place: shard} | {place: one.shard for place, one in positions.remote.items()}
         self._shards = {slot(Slot.FLUSH, place): one for place, one in shards.items()}
         self._owns = {name: env.host.keys_in(one) for name, one in self._shards.items()}
@@ -41,7 +41,7 @@ class Flushes:
         told = self._positions.flushes_in(origins).items()
         new = {name: timestamp for name, timestamp in told if timestamp > self._copy.origins.get(name, 0)}
         for name in new.keys() - self._due.keys():
-            self._due[name] = LaterKeys(self._copy, new[name])
+            self._due[name] = LaterKeys(self._env, self._copy, new[name])
         return not new
 
     def next_job(self) -> Job[None] | None:

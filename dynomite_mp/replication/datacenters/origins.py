@@ -48,7 +48,8 @@ class Slot(IntEnum):
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
-    FLUSH = 20  # of a place: the time of its last flush; of a place and 1: the last entry with one at DC_ONE
+    FLUSH = 20
+    """Of a place: the time of its last flush. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
     PASSED = 21  # of an origin: a catch-up from a third datacenter has passed over its entries up to here;
     # of an origin and 1: the requests for values in those entries have been fetched up to here
     EXPIRED = 22  # the last entry that has accepted an early expiry; of a place: the last one that it was scanned for

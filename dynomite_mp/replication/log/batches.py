@@ -303,13 +303,11 @@ class Batches:
 
     def _add_command(self, batch: Batch, work: Work, origin: int, request: Request) -> None:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
-        timestamp = batch.started_us
-        if work.has_other_keys and (rules := self._copy.datastore.flush_rules):
-            # The other side of a partition may have carried out a delayed flush on time, and have newer values.
-            timestamp -= rules.overdue_us(request.payload)
+        if work.has_other_keys and self._merges_flushes:
             clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock(batch)
-            self._merges.note_flush(batch, clock, starts_hand_over=source == AT_ONE and timestamp == batch.started_us)
-        batch.add(work, origin, request.number, timestamp, None, source)
+            self._merges.add_own_flush(batch, work, origin, request, source, clock)
+        else:
+            batch.add(work, origin, request.number, batch.started_us, None, source)
         batch.has_commands |= not work.is_overwrite
         self._overwrites.note(work.keys if work.is_overwrite else work.overwritten, batch.started_us, origin, False)
 

@@ -17,6 +17,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
 )
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
@@ -30,10 +31,10 @@ class LaterKeys:
     A copied value has an unknown age, so it keeps no key. In a cache, a miss is better than a flushed value.
     """
 
-    def __init__(self, copy: LocalCopy, timestamp: int, fork: int | None = None) -> None:
+    def __init__(self, env: Environment, copy: LocalCopy, timestamp: int, fork: int | None = None) -> None:
         assert copy.datastore.flush_rules is not None
         self.timestamp, self._log, self._rules = timestamp, copy.log, copy.datastore.flush_rules
-        self._is_remote, self._fork = fork is None, fork or 0
+        self._env, self._is_remote, self._fork = env, fork is None, fork or 0
         if fork is None:
             earlier = bisect_left(range(copy.log.first, copy.log.last + 1), timestamp, key=self._clock_at)
             fork = copy.log.first + earlier - 1 if earlier else 0
@@ -78,4 +79,5 @@ class LaterKeys:
         return [self._rules.miss(key) for key in sorted(self._late - self._keys)]
 
     def flush(self, ranges: Ranges = ()) -> Write:
+        self._env.note_many(len(self._keys))
         return self._rules.flush_except(self._keys, ranges)

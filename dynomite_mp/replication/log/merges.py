@@ -4,7 +4,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
-from dynomite_mp.protocol.log.entries import KEYS, TIMESTAMP, WRITES, Operation, entry_of
+from dynomite_mp.datastore.work import Work
+from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, VALUES
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
@@ -60,15 +61,28 @@ class Merges:
             return source.merge.read_some()
         if source.flush is None or source.flush[0] != request.number:
             timestamp = min(flush[TIMESTAMP], self._env.wall_us())
-            source.flush = request.number, LaterKeys(self._copy, timestamp, request.since)
+            source.flush = request.number, LaterKeys(self._env, self._copy, timestamp, request.since)
         return source.merge.read_some() & source.flush[1].read_some()
 
-    def note_flush(self, batch: Batch, timestamp: int, *, starts_hand_over: bool) -> None:
-        """Store a flush among the origins, where other datacenters and a hand-over find it without the log."""
-        name = slot(Slot.FLUSH, self._place)
-        batch.origins[name] = max(timestamp, self._copy.origins.get(name, 0) + 1)
-        if starts_hand_over:
+    def add_own_flush(self, batch: Batch, work: Work, origin: int, request: Request, source: int, clock: int) -> None:
+        """Store a flush among the origins, where other datacenters and a hand-over find it without the log.
+
+        Both sides of a partition request a delayed flush. A log has it once, and it is merged at its deadline.
+        """
+        rules, origins = self._copy.datastore.flush_rules, self._copy.origins
+        assert rules is not None
+        overdue_us, flush_id = rules.delay_of(request.payload)
+        name, delayed = slot(Slot.FLUSH, self._place), slot(Slot.FLUSH, self._place, 2)
+        if flush_id == origins.get(delayed):
+            batch.add(rules.repeated_flush(), origin, request.number, 0, None, AT_ONE)
+            return
+        batch.origins[name] = max(clock, origins.get(name, 0) + 1)
+        if flush_id:
+            batch.origins[delayed] = flush_id
+        if source == AT_ONE and not overdue_us:
             batch.origins[slot(Slot.FLUSH, self._place, 1)] = self._copy.log.last + 1
+        timestamp = batch.started_us - (overdue_us if source == AT_ONE else 0)
+        batch.add(work, origin, request.number, timestamp, None, source)
 
     def add(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         number, (source, *payload) = request.number, request.payload

@@ -8,7 +8,8 @@ Its own full sync deletes those writes, and the log of that datacenter brings th
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
-  several replicas have is merged once.
+  several replicas have is merged once;
+- a cache's flush goes to every shard, and keeps the values that were stored after it.
 """
 
 import logging
@@ -24,6 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
+    OVERWRITE,
     RELOAD,
     RESERVED,
     RESTATE,
@@ -35,7 +37,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.log.entry_log import READ_BYTES, EntryLog
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.hand_over import existing
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Records
@@ -75,7 +77,8 @@ def _origin_of(*names: object) -> int:
 
 
 def _owned(operation: Operation, owns: Callable[[bytes], bool]) -> Operation:
-    return (*operation[:4], [write for write in operation[WRITES] if owns(write[KEYS][0])], operation[SOURCE])
+    writes = [write for write in operation[WRITES] if not write[KEYS] or owns(write[KEYS][0])]
+    return (*operation[:4], writes, operation[SOURCE])
 
 
 def _records_in(records: Records) -> Iterator[list[bytes]]:
@@ -99,6 +102,7 @@ class OldWrites:
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
+        self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Shard] | None = None  # those that have yet to get the file
         self._next = 0  # of its records
 
@@ -109,7 +113,8 @@ class OldWrites:
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
-        origin, keys = _origin_of(self._host.nonce()), list(self._whole)
+        origin = _origin_of(self._host.nonce())
+        keys = [key for key, timestamp in self._whole.items() if timestamp >= self._flushed_us]
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
             now_ms = reading_time_ms(self._host, self._store)
             writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, now_ms)
@@ -140,7 +145,9 @@ class OldWrites:
             rows = entries.changes.page(start, ROWS_AT_ONCE)
             start = max(rows) + b"\0" if rows else None
             for key, row in rows.items():
-                if row.timestamp > switched_us and not key.startswith(RESERVED):
+                if key == ALL_KEYS:
+                    self._add_flush(row.timestamp)
+                elif row.timestamp > switched_us and not key.startswith(RESERVED):
                     self._whole[key] = row.timestamp
             yield from self._store.pause()
         for page in entries.pages(0):
@@ -150,10 +157,21 @@ class OldWrites:
                 self._add(origin, entry.clock, entry.operations, entry.present)
             yield from self._store.pause()
 
+    def _add_flush(self, timestamp: int) -> None:
+        """It does not name the keys that it has kept here. The leader finds the later ones in its own log."""
+        if (rules := self._store.flush_rules) and timestamp > max(self._map.switched_us, self._flushed_us):
+            origin, self._flushed_us = _origin_of(self._host.nonce()), timestamp
+            flush = origin, 1, timestamp, None, [rules.flush_except(())], AT_QUORUM
+            self._file.append([pack((origin, 1, [flush], {}))])
+
     def _add(self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int]) -> None:
         found = []
         for own, request, timestamp, reply, writes, source in operations:
             if timestamp <= self._map.switched_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                continue
+            if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
+                self._add_flush(timestamp)
+            if timestamp < self._flushed_us:
                 continue
             parts = [one for whole in writes if whole[KIND] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
             for kind, _, (key, *_), *_ in parts:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.datastore.memcached.delayed_flush import KEY, READ
 from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load.memcache_client import Text
@@ -156,12 +157,17 @@ def test_a_flush_deletes_an_older_item_that_another_datacenter_has_merged_after_
             set_links("down", [first], others)
             wait_for(lambda: "isolated" in roles(first), 30, "an isolated leader")
             add(here, b"old")
+            add(here, b"added")
+            store(here, b"replaced")
             assert there.call(b"flush_all") == b"OK\r\n"
+            newer = dict.fromkeys([b"added", *keys_of(b"replaced")], b"2")
+            for key, value in newer.items():
+                add(there, key, value)
             add(here, b"new")
         set_links("up", [first], others)
         wait_held(others, {b"new": b"1"})
         set_links("up", [remote], [first, *others])
-        wait_held(cluster.nodes, {b"new": b"1"}, b"shared", b"old")
+        wait_held(cluster.nodes, {b"new": b"1", **newer}, b"shared", b"old")
 
 
 def test_an_isolated_leader_flushes_a_datacenter_whose_clock_is_ahead():
@@ -212,6 +218,34 @@ def test_an_overdue_flush_of_an_isolated_leader_keeps_the_newer_items_of_the_maj
             add(here, b"last")
         set_links("up", [first], others)
         wait_held(cluster.nodes, {b"new": b"1", b"last": b"1"}, b"old")
+
+
+def test_a_shard_carries_out_a_delayed_flush_once():
+    with started({"dc1": {"r1": "oo", "r2": "oo"}}) as cluster:
+        cluster.wait_leading()
+        first = cluster.leader_of(KEY)
+        (second,) = (node for node in cluster.owners(KEY) if node is not first)
+        others = [node for node in cluster.nodes if node not in (first, second)]
+        old, new, *_ = (key for key in keys_of(*OLDER) if first not in cluster.owners(key))
+        near = next(key for key in keys_of(*OLDER) if first in cluster.owners(key))
+        with Text(others[0].host) as client:
+            add(client, old)
+            add(client, near)
+            wait_held([second], {near: b"1"})
+            assert client.call(b"flush_all 3") == b"OK\r\n"
+            wait_for(lambda: not held(second, near) or has_delayed_flush(second), 30, "the item of the flush")
+            set_links("down", [second], [first, *others])
+            wait_held(cluster.nodes, {}, old, near)
+            add(client, new)
+        set_links("up", [second], [first, *others])
+        with Text(second.host) as client:
+            wait_for(lambda: client.call(b"delete " + old) == b"NOT_FOUND\r\n", 30, "the other shard")
+            assert client.get([new])
+
+
+def has_delayed_flush(node):
+    with store_of(node) as datastore:
+        return datastore.call(READ.strip()).startswith(b"VA")
 
 
 def test_a_node_finishes_a_merged_flush_after_a_crash():

@@ -31,6 +31,7 @@ from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import FLUSH
 from dynomite_mp.enums import Consistency
+from dynomite_mp.errors import WIRE_ERRORS_BY_CODE
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MAJORITY, RemoteStatus, known
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
@@ -77,7 +78,7 @@ class MemcacheDispatcher:
         self._flushed: dict[int, set[str]] = {}  # for each flush, the shards that have carried it out
         self._due: DelayedFlush | None = None  # the last one for which a task was started, unless that has failed
         self._service: LogService | None = None
-        self._log_path = path.log
+        self._log_path, self._answers = path.log, path.answers
         broadcasts.handlers |= {
             "flush": self._flush_here,
             "flush_shards": self._flush_shards,
@@ -167,6 +168,7 @@ class MemcacheDispatcher:
             return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if context.command_path.is_logged and not delay_s:
             number = secrets.randbits(63)
+            await drain_outboxes(context)  # a leader drops an earlier set that arrives after the flush
             return await self._prepare_flush(session, number) or await self._flush_by_log(session, number)
         if context.command_path.is_logged and not any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")):
             return await self._delay_flush(session, delay_s)
@@ -186,13 +188,12 @@ class MemcacheDispatcher:
         return error_line("not_everywhere")
 
     async def _prepare_flush(self, session: Session | None, number: int) -> bytes:
-        """Wait for the overwrites that reachable nodes have acknowledged, and flush remote leaders of release 0.3.0.
+        """Flush the remote leaders of release 0.3.0.
 
         A remote shard with other tokens lists its keys while its writes wait. So most items are deleted one by one
         before. Return an error, or empty bytes on success.
         """
         context = self.context
-        await drain_outboxes(context)  # a leader drops an earlier set that arrives after the flush
         if not context.remote:
             return b""
         if has_older := any(await context.broadcasts.ask(OWN_NODE, "has_older_peers", True)):
@@ -206,7 +207,7 @@ class MemcacheDispatcher:
         near, remote = ({tuple(node.tokens) for node in side} for side in (context.near, context.remote))
         return await self._delete_each(session) if has_older or not (near == remote or context.has_one_owner) else b""
 
-    async def _flush_by_log(self, session: Session | None, number: int, overdue_s: float = 0.0) -> bytes:
+    async def _flush_by_log(self, session: Session | None, number: int, command: bytes = FLUSH) -> bytes:
         """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush.
 
         A delayed flush has no session. Its client has the reply, so it waits for no other datacenter.
@@ -215,8 +216,8 @@ class MemcacheDispatcher:
         wanted = LEVELS.get((session or context.config).write_consistency, AT_MAJORITY)
         if session is None and wanted == AT_EVERY_DATACENTER:
             wanted = AT_MAJORITY
-        level = AT_MAJORITY if any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")) else wanted
-        command = request(b"mc:flush_all", b"%d" % max(1000 * overdue_s, 0)) if level == AT_ANY else FLUSH
+        has_older = any(await context.broadcasts.ask(OWN_NODE, "has_older_peers"))
+        level, command = (AT_MAJORITY, FLUSH) if has_older else (wanted, command)
         while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level, command)) == [b""]:
             await asyncio.sleep(LOOK_S)
         if said == [error_line("no_majority")] and wanted == AT_ANY:
@@ -269,12 +270,14 @@ class MemcacheDispatcher:
 
     async def _flush_when_due(self, flush: DelayedFlush, left_ms: int) -> None:
         """While the item is there, its leader tries again at a tick. Afterwards, only this task knows of the flush."""
-        deadline_s = self.context.loop.time() + left_ms / 1000
+        loop = self.context.loop
+        deadline_s = loop.time() + left_ms / 1000
         await asyncio.sleep(max(left_ms - EARLY_MS, 0) / 1000)
+        await drain_outboxes(self.context)  # meanwhile, a node that was paused learns whether it still leads
         if self._delayed_flush(only_led=True) == flush:
             if flush.number not in self._flushed and (refusal := await self._prepare_flush(None, flush.number)):
                 log.warning("a delayed flush_all may miss other datacenters: %s", refusal.strip().decode("latin-1"))
-            while await self._flush_by_log(None, flush.number, self.context.loop.time() - deadline_s) != OK:
+            while await self._flush_by_log(None, flush.number, flush.command(loop.time() - deadline_s)) != OK:
                 self._flushes.pop(flush.number, None)
                 if self._delayed_flush() == flush:
                     break
@@ -303,6 +306,8 @@ class MemcacheDispatcher:
         if self._service is None:
             return None
         if number not in self._flushes:
+            if gate := self._answers.get_gate():  # like any write, it must not enter a log that is about to end
+                return WIRE_ERRORS_BY_CODE[gate - 1].line if gate > 0 else b""
             node, replies, flushed = self._service.node, list[bytes](), self._flushed.setdefault(number, set())
             led = {name for name, replica in node.replicas.items() if replica.status().role}
             shards = zip(node.shards, node.coordinators, strict=True)

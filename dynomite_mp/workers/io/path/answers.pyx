@@ -151,6 +151,9 @@ cdef class Answers:
         self.gate = gate
         self.want_turn()
 
+    def get_gate(self):
+        return self.gate
+
     def want_turn(self):
         """To be called before something is sent outside a turn."""
         if not self.path.in_turn:

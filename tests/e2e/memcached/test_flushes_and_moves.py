@@ -1,0 +1,77 @@
+"""A flush_all is not lost at the switch of a topology change."""
+
+import shutil
+import signal
+
+import pytest
+
+from tests.kit import damage
+from tests.kit.cluster import Cluster
+from tests.kit.faults import signal_all
+from tests.kit.load.memcache_client import BareMemcached, Text
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.moves import PATIENT, begin, change, order, start_waiting, started, wait_stable
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+TWO = {"dc1": {"r1": 1}, "dc2": {"r1": 1}}
+
+
+def add(node, key):
+    with Text(node.host) as client:
+        assert client.call(b"add %b 0 0 1\r\n1" % key) == b"STORED\r\n"
+
+
+def found(node, *keys):
+    with Text(node.host) as client:
+        return {key for key in keys if client.call(b"get " + key).startswith(b"VALUE")}
+
+
+def test_a_flush_waits_for_the_switch(nodes):
+    def has_frozen():
+        status = order(first)
+        return status["state"] == "stable" or any("stored the positions" in row["waits_for"] for row in status["nodes"])
+
+    first, _ = started(nodes, TWO, data_store="memcache", debug_dc_delay_ms=200)
+    add(first, b"old")
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    with Text(first.host) as client:
+        begin(first, add=[new])
+        wait_for(has_frozen, 60, "the last step of the pause")
+        assert client.call(b"flush_all") == b"OK\r\n"
+    assert not found(first, b"old")
+
+
+@pytest.mark.slow
+def test_a_datacenter_that_is_restored_from_before_a_change_keeps_its_flush(nodes):
+    first, restored = nodes.cluster(TWO, **PATIENT | {"peer_silence_ms": 2000}, data_store="memcache")
+    with BareMemcached() as snapshot, BareMemcached() as current:
+        restored.conf["servers"] = [snapshot.server]
+        Cluster([first, restored]).start()
+        add(first, b"shared")
+        wait_for(lambda: b"shared" in snapshot.connect().get([b"shared"]), 30)
+        restored.stop()
+        damage.keep_copy(restored)
+        restored.conf["servers"] = [current.server]
+        restored.start()
+        (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+        change(first, add=[new], remove=[first])
+        add(new, b"old")
+        for node in (first, restored):
+            node.stop()
+        damage.restore_copy(restored)
+        restored.conf["servers"], processes = [snapshot.server], new.processes()
+        signal_all(processes, signal.SIGSTOP)
+        try:
+            restored.start()
+            add(restored, b"before")
+            with Text(restored.host) as client:
+                assert client.call(b"flush_all") == b"OK\r\n"
+            add(restored, b"after")
+        finally:
+            signal_all(processes, signal.SIGCONT)
+        add(new, b"new")
+        wait_for(lambda: found(new, b"after"), 60)
+        keys = b"shared", b"old", b"before", b"after", b"new"
+        assert found(new, *keys) == {b"after", b"new"}
+        wait_stable(restored)
+        wait_for(lambda: found(restored, *keys) == {b"after", b"new"}, 60)
