@@ -102,6 +102,7 @@ class Copier:
         self.goal = Goal.NONE
         self.is_idle = False  # `next_job` has nothing to do until a key is dirty
         self.progress = 1
+        self.library_copies = 0  # how often the source's function libraries have replaced the receiver's
         self._pager = Pager[Values]()
         self._passes: Sequence[Pass] = ()
         self._place: Place = 0, 0
@@ -313,6 +314,7 @@ class Copier:
         if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
         refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
+        self.library_copies += FUNCTIONS in asked.fetch.keys
         if FUNCTIONS in refused:
             log.error("shard %s: the function libraries cannot be copied: %s", copy.name, copy.refusal)
             yield from copy.datastore.check()

@@ -293,6 +293,7 @@ class Coordinator:
             self._unmerged_at = ""
         elif leader != self._unmerged_at:
             leader = ""  # until that replica has handed over, the leader lacks writes of this node's clients
+        log_id = self._status.log_id if self._status else None
         self._status = status = taking.get(leader)
         if status is None:
             self._set_in_sync(() if filling else self.in_sync)
@@ -310,7 +311,7 @@ class Coordinator:
         if status.may_repeat and status.term != self._term:
             for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
                 self._give_up(pending)
-        if status.term != self._term:
+        if status.term != self._term or status.log_id != log_id:
             self.outbox.note_leader(status)
         self._term = status.term
         stream.set_leader(leader, status.term)

@@ -60,8 +60,13 @@ def awaited(shard: Shard, voters: Mapping[str, Status], decision: Decision) -> l
     return [one for one in shard.members if one not in decision.lost and not (one in voters and voters[one].is_open)]
 
 
+def may_repeat_epoch(shard: Shard, voters: Mapping[str, Status]) -> bool:
+    """Whether a majority may have forgotten an epoch. An outbox at another node can still name its entries."""
+    return sum(one.acknowledged is not None for one in voters.values()) <= len(shard.members) - shard.majority
+
+
 def fencing_epoch(shard: Shard, candidate: str, highest: int) -> int:
-    """Return the epoch for an election without members that are declared lost.
+    """Return the epoch for an election without members that are declared lost, or one that may repeat an epoch.
 
     It skips many epochs. If those members return and elect a leader among themselves, its epochs stay below, and its
     log loses. No majority keeps this epoch unique, so each member has its own.

@@ -71,7 +71,7 @@ class Campaign:
     """A candidate's attempt to win the epoch of its ballot. It is not stored, so no epoch is won twice."""
 
     is_fencing: bool
-    """Its epoch is one for an election without lost members; see election.fencing_epoch."""
+    """It has skipped epochs; see election.fencing_epoch."""
     end_ms: float
     """By the ElectionClock."""
     asked_ms: float = -math.inf

@@ -33,6 +33,7 @@ from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.ports import Change, Disk
+from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -40,7 +41,6 @@ Terms = list[tuple[int, int]]
 """Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
 TERMS_KEPT: Final = 64
-TERMS_IN_STATUS: Final = 8
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
@@ -59,9 +59,9 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
     epoch, seq = seen
     for term, first in reversed(terms):
         if role_of(term) is Role.LEADER and term <= epoch:
-            break
+            return seq
         seq = min(seq, first - 1)
-    return seq
+    return seq if len(terms) < TERMS_KEPT else 0  # an older term may have used that number again
 
 
 class EntryLog:
@@ -70,7 +70,7 @@ class EntryLog:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._records = disk.records("entries")
-        self.changes = disk.changes()
+        self.changes = RebasedChanges(disk.changes())
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
         self._first_with_room = 0
         self._table_bytes = UNLIMITED
@@ -119,7 +119,7 @@ class EntryLog:
 
     def last_terms(self, own: int) -> Terms:
         """Return Status.terms for the leader of term `own`, which may have made no entry yet."""
-        return self.terms[-TERMS_IN_STATUS:] + ([] if self.term == own else [(own, self.last + 1)])
+        return self.terms[-TERMS_KEPT:] + ([] if self.term == own else [(own, self.last + 1)])
 
     def position_at(self, seq: int) -> Position:
         """Of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do not count."""
@@ -182,12 +182,13 @@ class EntryLog:
         self.changes.reset(0)
         self._drop_entries(terms, last)
 
-    def rebase(self, term: int, *, keeps_table: bool) -> None:
+    def rebase(self, term: int, *, keeps_table: bool, has_remote: bool) -> None:
         """Drop all entries, and skip one of that term, which stands for unknown writes of any key. Those writes were
         never acknowledged, so they get no timestamp, and no late write loses to them."""
         seq, flush = self.last + 1, self.changes.get([ALL_KEYS]).get(ALL_KEYS)
         if keeps_table and self.changes.span[1] == self.last:
-            self.changes.add(seq, {ALL_KEYS: Change(seq, flush.timestamp if flush else 0)})
+            rows = {ALL_KEYS: Change(seq, flush.timestamp if flush else 0)}
+            self.changes.add(seq, rows | ({REBASE_KEY: Change(seq, 0)} if has_remote else {}))
         else:
             self.changes.reset(0)
         self._drop_entries([*self.terms, (term, seq)], seq)
@@ -209,7 +210,7 @@ class EntryLog:
         """Remove the entries that nobody needs. Those beyond `most_bytes` are left to `compact`."""
         self._records.trim(keep_from, least_bytes, UNLIMITED)
         self._first_with_room, self._table_bytes = self._records.first_within(most_bytes), most_bytes
-        after, through = self.changes.span
+        after, through = self.changes.stored.span
         if after < through < keep_from:
             self.changes.reset(0)
         terms = self.terms
@@ -287,7 +288,14 @@ class EntryLog:
     @property
     def known_after(self) -> int:
         """The table and the entries together name the keys of all writes behind this entry."""
-        after, through = self.changes.span
+        return self._named_after(*self.changes.span)
+
+    @property
+    def acknowledged_after(self) -> int:
+        """Like `known_after`, but only for acknowledged writes. A rebase hides none of those."""
+        return self._named_after(*self.changes.stored.span)
+
+    def _named_after(self, after: int, through: int) -> int:
         return min(after, self.first - 1) if through + 1 >= self.first else self.first - 1
 
     def _save(self, terms: Terms) -> None:

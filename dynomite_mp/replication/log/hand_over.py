@@ -28,6 +28,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
+    RESERVED,
     SOURCE,
     TIMESTAMP,
     WRITES,
@@ -41,7 +42,6 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -140,7 +140,7 @@ class HandOver:
             "sides wrote, only the later value stays. Raise hint_log_bytes_max",
             self._name,
         )
-        if copy.has_position and copy.log.known_after <= self._after:
+        if copy.has_position and copy.log.acknowledged_after <= self._after:
             self._changed_from = b""
         elif copy.has_position and self._may_send_all:
             self._cursor = 0
@@ -280,10 +280,10 @@ class HandOver:
     def _want_changed(self, start: bytes) -> None:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)
         self._changed_from = max(rows) + b"\0" if rows else None
-        if self._copy.log.known_after > self._after and self._may_send_all:  # the table was found damaged
+        if self._copy.log.acknowledged_after > self._after and self._may_send_all:  # the table was found damaged
             self._cursor = 0
         for key, change in rows.items():
-            if change.seq > self._after and key != ALL_KEYS:
+            if change.seq > self._after and not key.startswith(RESERVED):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
 

@@ -311,7 +311,7 @@ class Merge:
         if self.is_complete:
             return False
         log = self._copy.log
-        changes = log.changes.get([key, ALL_KEYS]).values()  # first, because damage to the table raises `known_after`
-        if log.known_after > self._since and 0 < timestamp < self._oldest_us:
+        changes = log.changes.get([key, ALL_KEYS]).values()  # first, because damage to the table shortens its span
+        if log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
             return True
         return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes)

@@ -106,7 +106,7 @@ class MissedWrites:
         changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()
         losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
         undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
-        if undecided and since < self._copy.log.known_after and acknowledged.latest_us < self.known_us:
+        if undecided and since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
             _set_aside(undecided, env)
             return set(keys)
         return losing if undecided else set(keys)

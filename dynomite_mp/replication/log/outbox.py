@@ -8,7 +8,7 @@ Invariants:
 - an overwrite is in the file and on its way to the leader before its client gets the reply;
 - its timestamp and the uncertainty bound the leader's clock at that reply; see overwrites.Acknowledgement;
 - its `since` counts in the log of the leader that gets it. An isolated leader, or one of an unclean election, may have
-  given the sequence numbers that the coordinator had seen to later writes;
+  given the sequence numbers that the coordinator had seen to later writes. A new log uses the epochs again too;
 - it sets a deadline only while all reachable clocks agree, because a leader with another clock may execute the write.
 """
 
@@ -52,7 +52,8 @@ class Outbox:
         """The overwrites of this turn."""
         self._logged: list[Pending] = []  # runs whose clients are about to get their replies
         self._unconfirmed: deque[Pending] = deque()  # oldest first
-        self._size_bytes = self._writes = self._epoch = 0
+        self._size_bytes = self._writes = 0
+        self._epoch = 0, 0  # with the id of its log before it
         self._trimmed_ms = 0.0
         outboxes.shards.append(self)
 
@@ -68,16 +69,16 @@ class Outbox:
                 stream = streams.setdefault(origin, Stream(self._env, self._shard, origin, lambda *_: None))
                 for own, kind, level, protocol, payload, seen, timestamp in requests:
                     run = Pending(kind, level, protocol, payload, timestamp=timestamp, number=own)
-                    run.seen, run.since = (None, seen) if isinstance(seen, int) else (seen, seen[1])  # int: 0.3.0
+                    run.seen, run.since = (None, seen) if isinstance(seen, int) else (seen, seen[-1])  # int: 0.3.0
                     stream.take(run)
         return list(streams.values())
 
     def note_leader(self, status: Status) -> None:
         """To be called before anything is sent to a new leader."""
-        self._epoch = max(status.term, status.commit[0])
+        self._epoch = status.log_id, max(status.term, status.commit[0])
         for run in self.runs():
             if run.seen is not None:
-                run.since = shared_through(status.terms, run.seen)
+                run.since = shared_through(status.terms, run.seen[1:]) if run.seen[0] == status.log_id else 0
 
     # ---- what it holds
 
@@ -129,7 +130,7 @@ class Outbox:
             self._outboxes.serial += 1
             run = self.run = Pending(BLIND, AT_ANY, 0, Writes())
             run.since, run.timestamp, run.barrier = since, timestamp, self._outboxes.serial
-            run.seen = self._epoch, since
+            run.seen = *self._epoch, since
             self._stream.take(run)
             self._unconfirmed.append(run)
         self._outboxes.tokens.add(run.payload, writes)

@@ -1,8 +1,7 @@
 """A new leader that cannot restate its dirty keys, or has no position, starts the log anew from its datastore.
 
 No entries lead to its keys, so every follower needs a full sync. A leader with a position first moves the keys of its
-entries into the table of changed keys, so that it can still order the writes of outboxes and hand-overs. With several
-datacenters it drops the table, because the others would copy only the keys that the table names.
+entries into the table of changed keys, so that it can still order the writes of outboxes and hand-overs.
 """
 
 import logging
@@ -19,7 +18,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     """Return False if the table needs more entries first. The caller then calls again, unless it no longer leads."""
-    keeps_table = copy.has_position and not env.remote
+    keeps_table = copy.has_position
     if keeps_table and not copy.log.index_recent(env.limits.recent_bytes):
         yield from copy.datastore.pause()
         return False
@@ -30,7 +29,7 @@ def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     source.end_scans()
     copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
     yield from copy.save()
-    copy.log.rebase(-env.host.nonce(), keeps_table=keeps_table)
+    copy.log.rebase(-env.host.nonce(), keeps_table=keeps_table, has_remote=bool(env.remote))
     copy.contents = Contents.EXACT
     yield from copy.save()
     return True

@@ -44,6 +44,7 @@ from dynomite_mp.replication.log.election import (
     fencing_epoch,
     is_new,
     may_join,
+    may_repeat_epoch,
     preference,
     verdict,
 )
@@ -95,7 +96,7 @@ class Replica(Jobs):
         self._election = ElectionClock(env.heartbeat_ms)  # for `_yields_ms` and `_may_stand_ms` too
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
-        self._has_foreign_log = False
+        self._has_foreign_log = self._has_opened = False
         self._touched: set[bytes] = set()
 
     # ---- what others see
@@ -129,6 +130,14 @@ class Replica(Jobs):
             may_repeat=role.may_repeat,
             terms=copy.log.last_terms(role.term),
         )
+
+    @property
+    def may_be_foreign(self) -> bool:
+        return not self._has_opened or self._has_foreign_log or self.copy.contents is Contents.UNKNOWN
+
+    @property
+    def library_copies(self) -> int:
+        return self._copier.library_copies
 
     @property
     def _is_chosen(self) -> bool:
@@ -277,6 +286,7 @@ class Replica(Jobs):
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
         self._is_open, self._trouble, self._check_ms = True, "", self._env.now_ms
+        self._has_opened = True
 
     def _check(self) -> Job[None]:
         """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
@@ -717,7 +727,9 @@ class Replica(Jobs):
         """Of a replica that can win. `better` replicas stand before it. `highest` is the highest known epoch."""
         env, me, clock = self._env, self._env.me, self._election
         clock.advance(min(env.now_ms if one == me else env.peers.all[one].heard_ms for one in voters))
-        is_fencing = bool(self.copy.ballot.decision.lost) and self._verdict(me, voters) is not Verdict.CLEAN
+        outcome = self._verdict(me, voters)
+        is_fencing = bool(self.copy.ballot.decision.lost) and outcome is not Verdict.CLEAN
+        is_fencing |= outcome is Verdict.UNCLEAN and may_repeat_epoch(self.shard, voters)
         if (campaign := self._campaign) is not None and campaign.is_fencing >= is_fencing:
             self._count_votes(voters[me], campaign)
             return

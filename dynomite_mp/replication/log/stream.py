@@ -11,7 +11,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import Position
 from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Requests
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
@@ -39,8 +38,8 @@ class Pending:
         """Gets the reply and Replies.after, in place of the askers."""
         self.barrier = 0
         """The serial number of the last blind overwrite that its node had acknowledged when it came."""
-        self.seen: Position | None = None
-        """Of blind overwrites: no entry that their coordinator had seen has a higher epoch or sequence number."""
+        self.seen: tuple[int, int, int] | None = None
+        """Of blind overwrites: the log's id, and the highest epoch and entry that their coordinator had seen."""
         self.interruptions = 0
         """How many datastores have failed while they executed it."""
 

@@ -66,7 +66,7 @@ class UnloggedOverwrites:
         """Only the first entry of an epoch claims requests that the log lacks."""
         log, claims = self._copy.log, {}
         firsts = [seq for term, seq in log.terms if role_of(term) is Role.LEADER and seq > self._copy.commit]
-        is_rebased = log.first in firsts and log.term_at(log.first - 1) < 0 and log.known_after <= since
+        is_rebased = log.first in firsts and log.term_at(log.first - 1) < 0 and log.acknowledged_after <= since
         for entry in (entry_of(packed) for seq in firsts for packed in log.read(seq, 0)):
             if is_rebased or any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
                 claims[entry.seq] = entry.origins.get(origin, 0)

@@ -32,6 +32,7 @@ from dynomite_mp.metrics.documents import restored
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
 from dynomite_mp.replication import serving
 from dynomite_mp.replication.log.node import LogNode
+from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard, member_of, shards_of
 from dynomite_mp.replication.serving import Obstacle, ShardView
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
@@ -275,6 +276,12 @@ class ServiceWatch:
             return bool(self.outlook.obstacle) or self.outlook.lacks_quorum or len(self._shards) == 1
         members = {member_of(one.node): one for one in self._sources.members()}
         return serving.obstacle_of(self._views(self._me, members)) is not None
+
+    @property
+    def replicas(self) -> list[Replica]:
+        """Only the first io worker has any."""
+        node = self._sources.log_node()
+        return [] if node is None else list(node.replicas.values())
 
     def look(self) -> Outlook:
         """Return the outlook. The first io worker renews it first."""

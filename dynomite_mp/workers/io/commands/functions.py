@@ -2,10 +2,11 @@
 
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
 that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
-datastore's functions that is at most a second old.
+datastore's functions that is at most a second old. If that datastore lacks the cluster's code, a leader's is listed.
 
 A datastore may have libraries that no client has loaded through the cluster. Its node shares those too, because a full
-sync copies only the libraries of its source, which may lack them.
+sync copies only the libraries of its source, which may lack them. The source's code may also be outdated, so the node
+loads the cluster's code again after each sync. A foreign datastore neither gets libraries nor shares them.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from typing import Final
 from dynomite_mp.errors import Fate
 from dynomite_mp.node.paths import LIBRARIES_FILE
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.function_scripts import Function, functions_in, libraries_in, script_of
 from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import is_error, text_of
@@ -38,7 +40,8 @@ class Functions:
         self._turn = asyncio.Lock()
         self._unloaded = set(self._libraries.names)  # libraries whose last change the datastore may have missed
         self._refused: set[bytes] = set()  # another library may have their functions until its own change arrives
-        self._has_listed = self._has_looked = self._is_in_doubt = False
+        self._has_shared = self._is_in_doubt = False
+        self._copies = 0  # of libraries, by syncs
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
         context.broadcasts.handlers["other_functions"] = self._outdate
@@ -46,11 +49,14 @@ class Functions:
 
     def tick(self) -> None:
         self._libraries.tick()
-        if not self._has_listed and self._may_share:
-            self._context.spawn(self.learn())
+        if not self._has_shared and self._may_share:
+            self._context.spawn(self._share())
+        if (copies := sum(one.library_copies for one in self._watch.replicas)) != self._copies:
+            self._copies = copies
+            self._unloaded.update(self._libraries.names)
         if self.is_known:
             self._outdate()
-        if self._is_in_doubt:
+        if self._is_in_doubt and not self._may_be_foreign:
             self._context.spawn(self._reconcile())
         self._load_missed()
 
@@ -58,7 +64,20 @@ class Functions:
     def _may_share(self) -> bool:
         """A datastore that has not caught up may be foreign, or have outdated libraries."""
         context, path = self._context, self._context.command_path
-        return context.has_moved or (path.is_logged and path.is_first_worker and not self._watch.outlook.is_behind)
+        is_current = context.has_moved or (path.is_logged and not self._watch.outlook.is_behind)
+        return is_current and path.is_first_worker and not self._may_be_foreign
+
+    @property
+    def _may_be_foreign(self) -> bool:
+        return any(one.may_be_foreign for one in self._watch.replicas)
+
+    async def _share(self) -> None:
+        """Only the datastores know the libraries that no client has loaded through a cluster."""
+        self._has_shared = True
+        listed = await self._context.send(None, request(*LISTING))
+        self._has_shared = not fate(listed) & Fate.OPEN
+        if not is_error(listed):
+            await self._libraries.tell(libraries_in(listed), is_found=True)
 
     def on_new_datastore(self) -> None:
         self._unloaded.update(self._libraries.names)
@@ -110,14 +129,19 @@ class Functions:
         self._listing = None
 
     async def _look(self) -> None:
-        listed = await self._listed()
-        self._has_listed |= not fate(listed) & Fate.OPEN
+        listed, is_logged = await self._listed(), self._context.command_path.is_logged
         if is_error(listed):
             return
+        if is_logged and (self._may_be_foreign or not self._has_cluster_code(listed)):
+            at_leader = await self._context.read_at_leader(None, [anchor(0)], request(*LISTING))
+            listed = listed if is_error(at_leader) or not self._has_cluster_code(at_leader) else at_leader
         self._functions = functions_in(listed)
-        if not self._has_looked:  # only the datastores know the libraries that no client has loaded through a cluster
-            self._has_looked = True
-            self._context.spawn(self._libraries.tell(libraries_in(listed), is_found=True))
+        if not (is_logged or self._has_shared):
+            self._context.spawn(self._share())
+
+    def _has_cluster_code(self, listed: bytes) -> bool:
+        found, codes = libraries_in(listed), self._libraries.values
+        return all(found.get(name) == codes.get(name) for name in self._libraries.names)
 
     async def _listed(self) -> bytes:
         return await self._context.ask_datastore(None, *LISTING)
@@ -180,4 +204,7 @@ class Functions:
 
         words = (b"LOAD", b"REPLACE", code) if code else (b"DELETE", name)
         self._outdate()
-        self._context.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)
+        if self._may_be_foreign:
+            self._unloaded.add(name)
+        else:
+            self._context.send(None, request(b"FUNCTION", *words)).add_done_callback(loaded)

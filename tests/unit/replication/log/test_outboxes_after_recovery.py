@@ -6,8 +6,10 @@ import pytest
 
 from tests.sim.log.runs import ask, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.store import Store
 
 LARGE_MSET = (b"MSET", *(word for number in range(11) for word in (b"many%d" % number, b"1")))
+with_datacenters = pytest.mark.parametrize("remote", [(), [(1, 1)]], ids=["one datacenter", "two"])
 
 
 @pytest.fixture(autouse=True)
@@ -15,9 +17,9 @@ def _few_restated_keys(monkeypatch):
     monkeypatch.setattr("dynomite_mp.replication.log.leader.RESTATED_KEYS_MOST", 10)
 
 
-def with_stale_replica(seed):
-    world = started(seed)
-    leader, follower, stale = leader_first(world)
+def with_stale_replica(seed, remote=()):
+    world = started(seed, remote=remote)
+    leader, follower, stale, *_ = leader_first(world)
     stale.kill()
     for _ in range(20):
         ask(follower, "INCR", "n", level="DC_QUORUM")
@@ -64,8 +66,10 @@ def test_a_set_undoes_no_write_whose_sequence_number_was_used_before(is_elected,
     assert_merged(world)
 
 
-def test_a_set_survives_a_leader_that_is_killed_in_a_large_transaction():
-    world, leader, follower, stale = with_stale_replica(0)
+@with_datacenters
+def test_a_set_survives_a_leader_that_is_killed_in_a_large_transaction(remote):
+    world, leader, follower, stale = with_stale_replica(0, remote)
+    assert ask(leader, "SET", "many1", "older", level="DC_EACH_SAFE_QUORUM") == b"OK"
     send(leader, LARGE_MSET, "DC_QUORUM", lambda *_: None)
     assert world.run(1, lambda: stored(leader, "many0"), every_us=0)
     set_in_outbox(leader, follower)
@@ -77,11 +81,12 @@ def test_a_set_survives_a_leader_that_is_killed_in_a_large_transaction():
     write_later(leader)
     follower.start()
     assert_merged(world)
-    assert [stored(one, "many0") for one in (leader, follower, stale)] == [b"1"] * 3
+    assert {stored(one, key) for one in world.machines.values() for key in ("many0", "many1")} == {b"1"}
 
 
-def test_a_set_that_only_the_datastore_of_a_rebased_leader_has_is_handed_over():
-    world, leader, follower, stale = with_stale_replica(0)
+@with_datacenters
+def test_a_set_that_only_the_datastore_of_a_rebased_leader_has_is_handed_over(remote):
+    world, leader, follower, stale = with_stale_replica(0, remote)
     leader.pause_store(True)
     send(leader, (b"INCR", b"n"), "DC_QUORUM", lambda *_: None)
     world.run(0.01)
@@ -104,4 +109,34 @@ def test_a_set_that_only_the_datastore_of_a_rebased_leader_has_is_handed_over():
     world.cut.clear()
     world.run(2)
     settle(world)
-    assert [stored(one, "k") for one in (leader, follower, stale)] == [b"11"] * 3
+    assert {stored(one, "k") for one in world.machines.values()} == {b"11"}
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["paused", "killed"])
+@pytest.mark.parametrize(("new_disks", "elections"), [(3, 0), (2, 0), (2, 10)])
+def test_a_set_undoes_no_write_after_the_replicas_have_forgotten_its_epoch(new_disks, elections, restarts):
+    world = started(0, nodes_per_rack=2)
+    shard = world.shards[world.shard_index(b"k")]
+    stale, coordinator = world.leader_of(shard), world.machines[min(world.machines.keys() - set(shard.members))]
+    replicas = sorted(map(world.machines.get, shard.members), key=lambda one: one is stale)
+    if new_disks < 3:
+        stale.kill()
+    for _ in range(30):
+        ask(coordinator, "INCR", "k", level="DC_QUORUM")
+    world.leader_of(shard).pause(True)
+    assert ask(coordinator, "SET", "k", "earlier") == b"OK"
+    coordinator.kill() if restarts else coordinator.pause(True)
+    for machine in replicas[:new_disks]:
+        machine.kill()
+        machine.disks, machine.store = {}, Store()
+    world.run(1)
+    for machine in replicas:
+        machine.start()
+    world.run(3)
+    assert ask(stale, "SET", "k", "later", level="DC_QUORUM") == b"OK"
+    for _ in range(elections):
+        world.leader_of(shard).close_store_connections()
+        world.run(1)
+    coordinator.start() if restarts else coordinator.pause(False)
+    settle(world)
+    assert [stored(one, "k") for one in replicas] == [b"later"] * 3

@@ -344,7 +344,7 @@ def test_a_merge_keeps_only_a_part_of_the_leaders_writes_in_memory(monkeypatch):
     loaded, batches = [0], replica_of(majority).role._batches
 
     def is_settled():
-        loaded.extend(len(merge._loaded) for merge, _ in batches._merges.values())
+        loaded.extend(len(source.merge._loaded) for source in batches._merges._sources.values())
         return world.is_settled()
 
     assert world.run(30, is_settled, every_us=0) and 0 < max(loaded) < 30

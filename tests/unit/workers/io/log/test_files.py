@@ -201,7 +201,7 @@ def test_damage_that_is_found_while_keys_are_added_leaves_no_table_that_claims_e
         log.append([entry], [pack(entry)])
         if seq == 1:
             assert log.index(1)
-            log.changes.close()
+            log.changes.stored.close()
             flip_byte(tmp_path / "changes", (tmp_path / "changes").read_bytes().rindex(b"key1") + 1)
             log = EntryLog(ShardFiles(tmp_path))
     while not log.index(2):
