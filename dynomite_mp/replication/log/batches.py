@@ -487,8 +487,7 @@ def _level_of(request: Request, needs_majority: bool) -> int:
 
 
 def _acknowledgement(origin: int, blind: Request) -> Acknowledgement:
-    uncertainty_us = blind.protocol
-    return Acknowledgement(origin, blind.since, blind.timestamp - uncertainty_us, blind.timestamp)
+    return Acknowledgement(origin, blind.since, blind.timestamp, blind.protocol)
 
 
 def _keys_of(writes: Iterable[Write]) -> Iterator[bytes]:

@@ -7,7 +7,18 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
-from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, OVERWRITE, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DATABASE,
+    DEADLINE,
+    EXPECT,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RELOAD,
+    Write,
+)
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
 
 EXPIRY_MARGIN_MS: Final = 1000  # an operand that expires this soon may be gone when the transaction runs
@@ -47,6 +58,10 @@ class KeyHistories:
         histories, copied_us = self._histories, self._copied_us
         is_blind, is_own = reply == BLIND_REPLY, origin == self._acknowledged.origin
         is_later = not is_own and self._acknowledged.precedes(when, is_blind)
+        if is_later and when <= self._acknowledged.likely_us and (replaced := self._replaced_by(writes)):
+            for key in replaced:  # it counts as earlier, and so do the key's writes before it
+                del histories[key][1:]
+            writes = [one for one in writes if one[KEYS] and replaced.isdisjoint(one[KEYS])]
         for whole in writes:
             is_update = whole[KIND] == MODIFY and self._datastore.updates_in_place(whole)
             is_copy = self._has_links and (not whole[KEYS] or self._datastore.copies_key(whole))
@@ -70,6 +85,16 @@ class KeyHistories:
             for target, history in copies.items():
                 histories[target] = [(at, self._datastore.for_key(one, target)) for at, one in self._checked(history)]
                 copied_us[target] = max(when, history[-1][0] + 1)
+
+    def _replaced_by(self, writes: Sequence[Write]) -> set[bytes]:
+        """Return the keys whose late values these writes would delete, replace or move."""
+        datastore = self._datastore
+        parts = [part for whole in writes for part in datastore.by_key(whole)]
+        if any(part[COMMAND] and not part[KEYS] for part in parts):
+            return set(self._histories)
+        replacing = (part for part in parts if part[KIND] in (OVERWRITE, RELOAD) or datastore.leaves_shard(part))
+        moving = filter(datastore.copies_key, writes)
+        return self._histories.keys() & {key for one in (*replacing, *moving) for key in one[KEYS]}
 
     def _move(self, key: bytes) -> None:
         """The writes before a MOVE have left with its value."""

@@ -6,7 +6,7 @@ If a RENAME, COPY or SWAPDB has taken the earlier value, its target gets the lat
 PFMERGE, is repeated while its operands are unchanged. Targets and operands are the key's linked keys.
 
 Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
-that the overwrite's coordinator had seen does not; see Acknowledgement.
+that the overwrite's coordinator had seen does not. A write that replaces the key goes by Acknowledgement.likely_us.
 """
 
 import logging
@@ -104,7 +104,7 @@ class MissedWrites:
         if self.is_complete(acknowledged):
             return losing
         changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()
-        losing |= {key for key, one in changes if one.seq > since and acknowledged.precedes(one.timestamp, False)}
+        losing |= {key for key, one in changes if one.seq > since and one.timestamp > acknowledged.likely_us}
         undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
         if undecided and since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
             _set_aside(undecided, env)

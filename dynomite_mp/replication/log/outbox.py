@@ -25,6 +25,7 @@ from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.replication.log.entry_log import shared_through
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
+from dynomite_mp.replication.log.overwrites import packed_uncertainty
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.stream import Pending, Stream
 
@@ -32,6 +33,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 WRITES_MOST: Final = 4096  # beyond these a client waits for the leader, which bounds the lag
 BYTES_MOST: Final = 16 << 20
+SLOW_LINK_US: Final = 1000  # a shorter round trip bounds the leader's clock better than NTP does
 
 
 class Outbox:
@@ -188,12 +190,18 @@ class Outbox:
 
     def _uncertainty_us(self, timestamp: int) -> int:
         """Return by how much the leader's clock may be behind that timestamp. An entry that this node has is in the
-        past, so a replica that is in sync knows exactly which writes had ended."""
+        past, so a replica that is in sync knows exactly which writes had ended. Behind a slow link it is not in sync,
+        so it adds an estimate: its own clock if that is plausible."""
         if self._stream.leader == self._env.me:
             return 0
         lowest_us = self._env.monotonic_us() + self._env.peers.lowest_offset_us(self._stream.leader)
         bounds = lowest_us, self._env.applied_us.get(self._shard, 0)
-        return timestamp - max([one for one in bounds if 0 < one <= timestamp] or [timestamp])
+        earliest_us = max([one for one in bounds if 0 < one <= timestamp] or [timestamp])
+        if timestamp - earliest_us < SLOW_LINK_US:
+            return timestamp - earliest_us
+        own_us = self._env.wall_us()
+        likely_us = own_us if lowest_us <= own_us <= timestamp else (lowest_us + timestamp) // 2
+        return packed_uncertainty(earliest_us, min(likely_us, timestamp), timestamp)
 
     # ---- confirmations
 

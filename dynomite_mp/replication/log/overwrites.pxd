@@ -9,7 +9,7 @@ from dynomite_mp.replication.log.entry_log cimport EntryLog
 @cython.final
 cdef class Acknowledgement:
     cdef public object origin
-    cdef public int64_t since, earliest_us, latest_us
+    cdef public int64_t since, earliest_us, likely_us, latest_us
 
     cpdef bint precedes(self, int64_t timestamp, bint is_blind) noexcept
     cpdef bint loses_to(self, tuple last) except -1

@@ -10,13 +10,25 @@ Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""
 BLIND_REPLY: Final = b""
 """The stored reply of a blind overwrite."""
+SPAN_LIMIT_US: Final = 1 << 40
+
+
+def packed_uncertainty(earliest_us: int, likely_us: int, latest_us: int) -> int:
+    """Return one number of 63 bits, because a request of release 0.3.0 has room for no more."""
+    likely_after_us = min(max(likely_us - earliest_us, 0), (1 << 23) - 1)
+    return likely_after_us * SPAN_LIMIT_US + min(latest_us - earliest_us, SPAN_LIMIT_US - 1)
 
 
 class Acknowledgement:
-    """When a coordinator answered a blind overwrite: behind entry `since`, and between two of the leader's times."""
+    """When a coordinator answered a blind overwrite: behind entry `since`, and between two of the leader's times.
 
-    def __init__(self, origin: int, since: int, earliest_us: int, latest_us: int) -> None:
-        self.origin, self.since, self.earliest_us, self.latest_us = origin, since, earliest_us, latest_us
+    `uncertainty` is from `packed_uncertainty`."""
+
+    def __init__(self, origin: int, since: int, latest_us: int, uncertainty: int) -> None:
+        self.origin, self.since, self.latest_us = origin, since, latest_us
+        self.earliest_us = latest_us - uncertainty % SPAN_LIMIT_US
+        self.likely_us = self.earliest_us + uncertainty // SPAN_LIMIT_US
+        """An overwrite up to this time counts as earlier. Either order would drop a write, so neither is safe."""
 
     def precedes(self, timestamp: int, is_blind: bool) -> bool:
         """Return whether another origin's write with that timestamp counts as later.
@@ -31,7 +43,9 @@ class Acknowledgement:
         if last is None:
             return False
         timestamp, origin, seq, is_blind = last
-        return origin != self.origin and seq > self.since and self.precedes(timestamp, is_blind)
+        return (
+            origin != self.origin and seq > self.since and timestamp > (self.latest_us if is_blind else self.likely_us)
+        )
 
 
 class Period:

@@ -19,6 +19,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.overwrites import Acknowledgement
 
 
 class UnloggedOverwrites:
@@ -58,8 +59,8 @@ class UnloggedOverwrites:
     def _not_overtaken(self, request: Request) -> list[Write]:
         """The dropped entries may have had this request, and a hand-over must not undo the writes behind it."""
         changes = self._copy.log.changes.get([ALL_KEYS, *(write[KEYS][0] for write in request.payload)])
-        earliest_us = request.timestamp - request.protocol
-        later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= earliest_us}
+        likely_us = Acknowledgement(0, request.since, request.timestamp, request.protocol).likely_us
+        later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= likely_us}
         return [write for write in request.payload if later.isdisjoint((ALL_KEYS, write[KEYS][0]))]
 
     def _only_restated(self, origin: int, since: int) -> Job[range]:

@@ -220,7 +220,7 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     later = [Transaction(20, 1, NO_KEYS, {})]
     peers = SimpleNamespace(reachable_since_ms=0)
     env = SimpleNamespace(wall_ms=int, now_ms=1000, peers=peers, limits=SimpleNamespace(silence_ms=500))
-    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 10), later, set(), False, env)
+    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 0), later, set(), False, env)
     assert writes == [sets[number] for number in kept]
 
 
@@ -413,7 +413,24 @@ def test_an_earlier_set_of_the_same_outbox_is_no_change_of_an_operand():
     """Its timestamp is an upper bound, so it can exceed that of the BITOP."""
     datastore = replica_of(leader_first(started())[0]).copy.datastore
     target, operand = ((OVERWRITE, 0, (key,), request("SET", key, 4), b"", 0) for key in (b"k", b"o"))
-    histories = KeyHistories(datastore, [target], Acknowledgement(1, 0, 10, 30), True, 0, False)
+    histories = KeyHistories(datastore, [target], Acknowledgement(1, 0, 30, 20), True, 0, False)
     histories.add(2, 20, None, [(MODIFY, 0, (b"k", b"k", b"o"), request("BITOP", "OR", "k", "k", "o"), b"", 0)])
     histories.add(1, 25, b"", [operand])
     assert histories.merged(set(), 0)[:1] == [target]
+
+
+@pytest.mark.parametrize("is_set_last", [False, True])
+@pytest.mark.parametrize("commands", ["DEL k", "INCR k; DEL k", "RENAME o k", "RENAME k o"])
+def test_a_set_behind_a_slow_link_keeps_its_order_with_an_overwrite(commands, is_set_last):
+    world = started()
+    leader, first, _ = leader_first(world)
+    for key in "ko":
+        ask(leader, "INCR", key)
+    slow_down(world, leader, first, 30_000)
+    slow_down(world, first, leader, 30_000)
+    steps = [(leader, one) for one in commands.split(";")]
+    steps.insert(len(steps) * is_set_last, (first, "SET k 5"))
+    for machine, text in steps:
+        ask(machine, *text.split())
+    world.run(2)
+    assert (stored(leader, "k") == b"5") == is_set_last
