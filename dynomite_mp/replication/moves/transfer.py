@@ -23,10 +23,11 @@ from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.replication.log.local_copy import EXPIRED
 from dynomite_mp.replication.moves.ranges import Ranges
-from dynomite_mp.replication.pager import PAGE_BYTES, PAGE_KEYS_MOST, Pager, in_transactions
+from dynomite_mp.replication.pager import PAGE_KEYS_MOST, Pager, in_transactions
 
-PAGE_LIMITS: Final = {True: (256, 256 << 10), False: (PAGE_KEYS_MOST, PAGE_BYTES)}
-"""Keys and bytes of a page, by whether the rate is limited. The replica's clients wait while it reads one."""
+PAGE_LIMITS: Final = {True: (256, 256 << 10), False: (PAGE_KEYS_MOST, 1792 << 10)}
+"""Keys and bytes of a page, by whether the rate is limited. The replica's clients wait while it reads one.
+From 2 MiB on, Redis strings would be copied one by one."""
 
 
 class Interrupted(Exception):
