@@ -105,6 +105,17 @@ def _may_have_any(page: Page, window: KeyWindow, items: Sequence[Item]) -> bool:
     return is_copied or any(item.clock < window.unseen_value({}) for item in items)
 
 
+def _has_skipped(theirs: Marks, ours: Marks, window: KeyWindow, floor: Seen, seen: Seen) -> bool:
+    """Whether the source claims a write that is later than all its marks. After a conflict, its request for that
+    write's result names no supplier."""
+
+    def clocks(vector: Seen) -> set[int]:
+        return {one.clock for one in window.unseen(0, vector)} | {one.clock for one in ours.unseen(vector)}
+
+    latest = max([theirs.unseen_value({}), *(mark.clock for mark in theirs.writes.values())])
+    return max(clocks(floor) - clocks(seen), default=0) > latest
+
+
 def _compare(
     page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int], *, has_result: bool
 ) -> Verdict:
@@ -138,6 +149,8 @@ def _compare(
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
     if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
+        return Verdict(False, kept, publishes=True)
+    if is_wanted and _has_skipped(theirs, ours, window, floor, seen):
         return Verdict(False, kept, publishes=True)
     if not (unnamed or items):
         if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere

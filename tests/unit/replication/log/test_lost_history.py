@@ -399,3 +399,18 @@ def test_keys_that_a_wrong_clock_has_expired_return_from_another_datacenter(coun
     world.run(5)
     settled(world)
     assert [stored(one, f"k{number}") for number in range(20)] == [b"v"] * 20
+
+
+def test_a_catch_up_does_not_undo_a_rename_that_its_source_has_skipped_in_a_conflict():
+    world, one, other = datacenters()
+    write(one, "SET {k}new later")
+    settled(world)
+    exchange = leader(one).exchange
+    with mock.patch.object(exchange, "release", list):
+        write(other, "SET k earlier")
+        write(one, "RENAME {k}new k")
+        world.run(0.3)
+        exchange.catch_up._start(catch_up.Mode.MERGES, exchange.shippers)
+        world.run(0.5)
+    settled(world)
+    assert stored(one, "k") == b"later"
