@@ -23,7 +23,8 @@ BEFORE: Final = (
     b"{__index = redis}), __newindex = function() error('%b', 2) end}) local server = redis; (function() " % READ_ONLY
 )
 CALL: Final = (
-    b"end)() redis, server, dyno_loaded = dyno_real, dyno_real, true local result = dyno_all['%b'](KEYS, ARGV) "
+    b"end)() redis, server, dyno_loaded = dyno_real, dyno_real, true local dyno_call = dyno_all['%b'] "
+    b"if not dyno_call then return {err = 'ERR Function not found'} end local result = dyno_call(KEYS, ARGV) "
     b"if redis ~= dyno_real then error('%b', 0) end return result"
 )
 LINES_BEHIND: Final = 2  # the call and the mark

@@ -65,13 +65,15 @@ def may_repeat_epoch(shard: Shard, voters: Mapping[str, Status]) -> bool:
     return sum(one.acknowledged is not None for one in voters.values()) <= len(shard.members) - shard.majority
 
 
-def fencing_epoch(shard: Shard, candidate: str, highest: int) -> int:
+def fencing_epoch(shard: Shard, candidate: str, highest: int, nonce: int) -> int:
     """Return the epoch for an election without members that are declared lost, or one that may repeat an epoch.
 
     It skips many epochs. If those members return and elect a leader among themselves, its epochs stay below, and its
-    log loses. No majority keeps this epoch unique, so each member has its own.
+    log loses. No majority keeps this epoch unique, so each member has its own range. The place in that range is random,
+    because the same copies may be restored twice. The last quarter of the range is left for later elections.
     """
     least, own = highest + FENCE_EPOCHS, shard.members.index(candidate) * FENCE_EPOCHS // len(shard.members)
+    own += nonce % (FENCE_EPOCHS * 3 // 4 // len(shard.members))
     return least + (own - least) % FENCE_EPOCHS
 
 

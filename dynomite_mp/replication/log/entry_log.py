@@ -9,6 +9,7 @@ import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from operator import itemgetter
 from typing import Final
 
@@ -32,6 +33,7 @@ from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
+from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.ports import Change, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
 
@@ -55,8 +57,15 @@ def may_write_any_key(entry: Entry) -> bool:
 
 
 def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
-    """Return the last entry of a log with these terms that can have been committed at that position."""
+    """Return the last entry of a log with these terms that can have been committed at that position.
+
+    If the log has neither that epoch nor an ordinary election across it, the replicas may have forgotten it. A lower
+    epoch that was reached by a skip may then be the later one.
+    """
     epoch, seq = seen
+    elections = list(pairwise([0, *[term for term, _ in terms if role_of(term) is Role.LEADER]]))
+    if not [won for old, won in elections if epoch == won or old < epoch < won < old + FENCE_EPOCHS]:
+        epoch = min([epoch] + [old for old, won in elections if won >= old + FENCE_EPOCHS])
     for term, first in reversed(terms):
         if role_of(term) is Role.LEADER and term <= epoch:
             return seq

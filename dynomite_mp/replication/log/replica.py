@@ -735,7 +735,8 @@ class Replica(Jobs):
             return
         self._may_stand_ms = clock.now_ms if self._may_stand_ms is None else self._may_stand_ms
         if clock.now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * clock.period_ms):
-            self._stand(fencing_epoch(self.shard, me, highest) if is_fencing else highest + 1, is_fencing)
+            epoch = fencing_epoch(self.shard, me, highest, self._host.nonce()) if is_fencing else highest + 1
+            self._stand(epoch, is_fencing)
 
     def _stand(self, epoch: int, is_fencing: bool) -> None:
         self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())

@@ -43,6 +43,20 @@ def test_a_node_whose_datastore_refuses_a_new_library_does_not_run_the_old_one()
         wait_for(lambda: full.call("FCALL", "f", 1, "k") == 2, 15, "the new code")
 
 
+def test_fcall_runs_the_new_code_although_the_leaders_datastore_has_refused_it_too():
+    with log_stage(**PATIENT) as stage:
+        leader, refusing, other = nodes = leader_first(stage.cluster)
+        with_second = library("f", "%d") + " redis.register_function('%s', function() return 0 end)"
+        assert leader.call("FUNCTION", "LOAD", with_second % (1, "removed")) == b"f"
+        wait_result(nodes, "f", 1)
+        for node in (leader, refusing):
+            assert stored(node, "ACL", "SETUSER", "default", "-function|load") == b"OK"
+        assert other.call("FUNCTION", "LOAD", "REPLACE", with_second % (2, "added")) == b"f"
+        wait_for(lambda: [one.call("FCALL", "f", 1, "k") for one in nodes] == [2] * 3, 15, "the new code")
+        assert stored(leader, "FCALL", "f", 0) == 1
+        assert {str(one.call("FCALL", "removed", 1, "k")) for one in (leader, refusing)} == {"ERR Function not found"}
+
+
 def test_a_foreign_datastore_and_the_cluster_keep_their_own_libraries():
     with log_stage(external_stores=True, **PATIENT) as stage:
         leader, other, foreign = nodes = leader_first(stage.cluster)

@@ -54,7 +54,7 @@ byte fence;         /* the highest epoch that was won without such members */
 bit has_forgotten;  /* some replica has lost a part of its files */
 
 hidden byte i, j, present, highest, newest, outcome, covered, clean_winners, are_new, are_all, is_best, is_first, known;
-hidden byte joining, listed, may_join;
+hidden byte joining, listed, may_join, skips;
 hidden int logged, held, furthest, own, theirs;
 
 #define me replica[self]
@@ -254,6 +254,10 @@ inline lead() {
     me.is_leader = true
 }
 
+/* election.may_repeat_epoch. The random part of the skip is left out. */
+#define REMEMBERING (replica[0].remembers | replica[1].remembers << 1 | replica[2].remembers << 2)
+#define MAY_REPEAT_EPOCH(set) (COUNT((set) & REMEMBERING) <= RACKS - MAJORITY)
+
 /* The pre-vote is among `seen`, and the request for votes reaches `asked`. The votes may get lost. */
 inline campaign(are_counted) {
     d_step {
@@ -262,7 +266,8 @@ inline campaign(are_counted) {
         if
         :: outcome && (me.is_member || IS_NEW(me)) ->
             elections++;
-            highest = highest + (outcome != CLEAN && me.lost && SKIP_EPOCHS -> FENCE_EPOCHS : 1);
+            skips = (outcome != CLEAN && me.lost && SKIP_EPOCHS) || (outcome == UNCLEAN && MAY_REPEAT_EPOCH(present));
+            highest = highest + (skips -> FENCE_EPOCHS : 1);
             collect_votes(asked);
             printf("%d hears the set %d, stands in epoch %d, and the set %d votes\n", self, seen, me.epoch, present);
             judge(present);

@@ -62,6 +62,11 @@ class ClusterValues:
         """All names, the deleted ones included."""
         return list(self._entries)
 
+    def set_by_client(self, name: bytes) -> bytes:
+        """Return the value, or empty bytes if it is deleted or was only found in a datastore."""
+        told, value = self._entries.get(name, (0, b""))
+        return value if told else b""
+
     async def tell(
         self, values: Mapping[bytes, bytes], session: Session | None = None, *, is_found: bool = False
     ) -> None:

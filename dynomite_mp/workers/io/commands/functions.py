@@ -3,6 +3,7 @@
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
 that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
 datastore's functions that is at most a second old. If that datastore lacks the cluster's code, a leader's is listed.
+If both have refused a client's code, the listing gives only the function's library and flags.
 
 A datastore may have libraries that no client has loaded through the cluster. Its node shares those too, because a full
 sync copies only the libraries of its source, which may lack them. The source's code may also be outdated, so the node
@@ -44,6 +45,7 @@ class Functions:
         self._copies = 0  # of libraries, by syncs
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
+        self._outdated: dict[bytes, bytes] = {}  # the names of listed libraries that lack the cluster's code, by code
         context.broadcasts.handlers["other_functions"] = self._outdate
         self.handlers: Handlers = {f"function|{verb}": self._change for verb in ("load", "delete", "flush", "restore")}
 
@@ -99,17 +101,23 @@ class Functions:
             self._listing = self._listing or self._context.spawn(self._look())
             await self._listing
 
+    def _function(self, name: bytes) -> Function | None:
+        function = self._functions.get(name.lower())
+        if function is None or function[0] not in self._outdated:
+            return function
+        return self._libraries.set_by_client(self._outdated[function[0]]) or function[0], function[1], function[2]
+
     def as_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL into a script. Return it unchanged if its writes cannot be replicated, or need not be."""
         if self._context.is_alone or self._context.command_path.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
-        function = self._functions.get(words[1].lower())
+        function = self._function(words[1])
         text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""
         return [b"EVAL", text, *words[2:]] if text else words
 
     def as_any_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL or FCALL_RO into a script even if it only reads. A call that the datastore will refuse is kept."""
-        function, is_read_only = self._functions.get(words[1].lower()), words[0].lower() == b"fcall_ro"
+        function, is_read_only = self._function(words[1]), words[0].lower() == b"fcall_ro"
         if function is None or not words[2].isdigit() or (is_read_only and b"no-writes" not in function[2]):
             return words
         text = script_of(*function)
@@ -132,10 +140,15 @@ class Functions:
         listed, is_logged = await self._listed(), self._context.command_path.is_logged
         if is_error(listed):
             return
+        listings = [listed]
         if is_logged and (self._may_be_foreign or not self._has_cluster_code(listed)):
             at_leader = await self._context.read_at_leader(None, [anchor(0)], request(*LISTING))
-            listed = listed if is_error(at_leader) or not self._has_cluster_code(at_leader) else at_leader
-        self._functions = functions_in(listed)
+            if not is_error(at_leader):
+                is_enough = self._may_be_foreign or self._has_cluster_code(at_leader)
+                listings = [at_leader] if is_enough else [at_leader, listed]
+        self._functions = {name: function for one in listings for name, function in functions_in(one).items()}
+        codes, found = self._libraries.values, (pair for one in listings for pair in libraries_in(one).items())
+        self._outdated = {code: name for name, code in found if code != codes.get(name, code)}
         if not (is_logged or self._has_shared):
             self._context.spawn(self._share())
 

@@ -1,5 +1,6 @@
 """An outbox returns to a log that has lost entries, or that its leader has started anew."""
 
+from copy import deepcopy
 from itertools import permutations
 
 import pytest
@@ -140,3 +141,33 @@ def test_a_set_undoes_no_write_after_the_replicas_have_forgotten_its_epoch(new_d
     coordinator.start() if restarts else coordinator.pause(False)
     settle(world)
     assert [stored(one, "k") for one in replicas] == [b"later"] * 3
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_set_undoes_no_write_after_a_second_restore_of_the_same_copies(seed):
+    world = started(seed, nodes_per_rack=2)
+    shard = world.shards[world.shard_index(b"k")]
+    coordinator = world.machines[min(world.machines.keys() - set(shard.members))]
+    copies = {one: deepcopy((one.store.keys, one.disks)) for one in map(world.machines.get, shard.members)}
+
+    def restore():
+        for machine in copies:
+            machine.kill()
+        world.run(1)
+        for machine, kept in copies.items():
+            machine.store.keys, disks = deepcopy(kept)
+            machine.restore(disks)
+            machine.start()
+        world.run(3)
+
+    restore()
+    for _ in range(30):
+        ask(coordinator, "INCR", "k", level="DC_QUORUM")
+    world.leader_of(shard).pause(True)
+    assert ask(coordinator, "SET", "k", "earlier") == b"OK"
+    coordinator.kill()
+    restore()
+    assert ask(world.leader_of(shard), "SET", "k", "later", level="DC_QUORUM") == b"OK"
+    coordinator.start()
+    settle(world)
+    assert [stored(one, "k") for one in copies] == [b"later"] * 3
