@@ -284,6 +284,9 @@ class Datastore(Protocol):
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""
 
+    def discards_value(self, write: Write, now_ms: int) -> bool:
+        """Whether it deletes or replaces its key's value without being an OVERWRITE, as SET with KEEPTTL does."""
+
     def leaves_shard(self, write: Write) -> bool:
         """Whether it deletes a key whose value a MOVE has copied to another shard."""
 

@@ -103,6 +103,9 @@ class MemcacheStore:
     def copies_key(self, write: Write) -> bool:
         return False
 
+    def discards_value(self, write: Write, now_ms: int) -> bool:
+        return False
+
     def leaves_shard(self, write: Write) -> bool:
         return False
 

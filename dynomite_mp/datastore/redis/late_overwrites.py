@@ -49,6 +49,15 @@ def attempt_of(command: bytes, now_ms: int) -> Write | None:
     return ATTEMPT, database, (named(database, key),), request(b"PEXPIREAT", key, deadline, *conditions), b"", deadline
 
 
+def discards_value(write: Write, now_ms: int) -> bool:
+    """See Datastore.discards_value."""
+    if write[KIND] not in (MODIFY, ATTEMPT):
+        return False
+    if _changes_deadline(write):
+        return 0 < write[DEADLINE] <= now_ms
+    return name_of(write) in (b"set", b"delex", b"unlink")
+
+
 def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
     """See Datastore.merge_late."""
     (timestamp, overwrite), *later = history

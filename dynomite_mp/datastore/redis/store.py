@@ -123,6 +123,9 @@ class RedisStore:
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)
 
+    def discards_value(self, write: Write, now_ms: int) -> bool:
+        return late_overwrites.discards_value(write, now_ms)
+
     def leaves_shard(self, write: Write) -> bool:
         return renames.leaves_shard(write)
 

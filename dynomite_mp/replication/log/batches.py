@@ -334,7 +334,8 @@ class Batches:
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
         if later:
-            writes = self._later.on_top(writes, acknowledged, later, losing, has_links, self._env)
+            overwritten_us = self._overwrites.last_times(work.keys)
+            writes = self._later.on_top(writes, acknowledged, later, losing, overwritten_us, has_links, self._env)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         written = work.keys
@@ -426,7 +427,7 @@ class Batches:
                 operations.append((origin, number, timestamp, kept, work.writes, source))
                 batch.messages += work.messages
                 is_noted = work.is_overwrite or (len(work.overwritten) == len(work.keys) and not work.has_other_keys)
-                if source > AT_ONE or not is_noted:
+                if source > AT_ONE or not (is_noted or known == BLIND_REPLY):  # _add_blind notes its earliest time
                     keys = as_writes(work.writes).keys_of(OVERWRITE)
                     self._overwrites.note(keys, timestamp, origin, kept == BLIND_REPLY)
                 if work.strays:

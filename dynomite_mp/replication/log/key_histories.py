@@ -58,10 +58,8 @@ class KeyHistories:
         histories, copied_us = self._histories, self._copied_us
         is_blind, is_own = reply == BLIND_REPLY, origin == self._acknowledged.origin
         is_later = not is_own and self._acknowledged.precedes(when, is_blind)
-        if is_later and when <= self._acknowledged.likely_us and (replaced := self._replaced_by(writes)):
-            for key in replaced:  # it counts as earlier, and so do the key's writes before it
-                del histories[key][1:]
-            writes = [one for one in writes if one[KEYS] and replaced.isdisjoint(one[KEYS])]
+        if is_later and when <= self._acknowledged.likely_us:
+            writes = self._drop_replacing(writes, when)
         for whole in writes:
             is_update = whole[KIND] == MODIFY and self._datastore.updates_in_place(whole)
             is_copy = self._has_links and (not whole[KEYS] or self._datastore.copies_key(whole))
@@ -86,15 +84,33 @@ class KeyHistories:
                 histories[target] = [(at, self._datastore.for_key(one, target)) for at, one in self._checked(history)]
                 copied_us[target] = max(when, history[-1][0] + 1)
 
-    def _replaced_by(self, writes: Sequence[Write]) -> set[bytes]:
-        """Return the keys whose late values these writes would delete, replace or move."""
-        datastore = self._datastore
+    def _drop_replacing(self, writes: Sequence[Write], when: int) -> list[Write]:
+        """Take an operation that the clocks place before the overwrites, and return the writes that count as later.
+
+        If it replaces a key, it counts as earlier for that key, and so do the key's writes before it. It copies no late
+        value.
+        """
+        datastore, histories = self._datastore, self._histories
         parts = [part for whole in writes for part in datastore.by_key(whole)]
-        if any(part[COMMAND] and not part[KEYS] for part in parts):
-            return set(self._histories)
-        replacing = (part for part in parts if part[KIND] in (OVERWRITE, RELOAD) or datastore.leaves_shard(part))
-        moving = filter(datastore.copies_key, writes)
-        return self._histories.keys() & {key for one in (*replacing, *moving) for key in one[KEYS]}
+        emptied = {one for part in parts if part[COMMAND] and not part[KEYS] for one in datastore.emptied_by(part)}
+        replaced = histories.keys() & {key for part in parts if self._replaces(part, when) for key in part[KEYS]}
+        if emptied:
+            replaced |= {key for key, history in histories.items() if history[0][1][DATABASE] in emptied}
+        for key in replaced:
+            del histories[key][1:]
+        return [one for one in writes if one[KEYS] and replaced.isdisjoint(one[KEYS]) and not datastore.copies_key(one)]
+
+    def _replaces(self, write: Write, when: int) -> bool:
+        return write[KIND] in (OVERWRITE, RELOAD) or self._datastore.discards_value(write, when // 1000)
+
+    def drop_overwritten(self, overwritten_us: Mapping[bytes, int]) -> None:
+        """Repeat no write that another overwrite has replaced. If it would replace the late one, that one has lost."""
+        for key in (overwritten_us.keys() & self._histories.keys()) - self._copied_us.keys():
+            first, *later = self._histories[key]
+            if any(at < overwritten_us[key] and self._replaces(write, at) for at, write in later):
+                del self._histories[key]
+            else:
+                self._histories[key] = [first, *(one for one in later if one[0] >= overwritten_us[key])]
 
     def _move(self, key: bytes) -> None:
         """The writes before a MOVE have left with its value."""

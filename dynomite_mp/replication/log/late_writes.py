@@ -175,11 +175,12 @@ class LaterWrites:
 
     def on_top(
         self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
-        has_links: bool, env: Environment,
+        overwritten_us: Mapping[bytes, int], has_links: bool, env: Environment,
     ) -> list[Write]:  # fmt: skip
         """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
         cannot be repeated, if its database was flushed later, or if its key is among `losing`.
 
+        `overwritten_us`: the time of each key's last overwrite. `later` lacks the transactions that only overwrite.
         `has_links`: `later` has every write of the linked keys.
         """
         now_ms = env.wall_ms()
@@ -196,6 +197,7 @@ class LaterWrites:
             histories.add(*operation)
         if histories.moved:
             _set_aside(histories.moved, env)
+        histories.drop_overwritten(overwritten_us)
         return histories.merged(losing, later[-1].started_us // 1000)
 
     def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:

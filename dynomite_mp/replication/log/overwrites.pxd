@@ -18,7 +18,7 @@ cdef class Acknowledgement:
 @cython.final
 cdef class Period:
     cdef public int64_t since, since_us
-    cdef public Keys keys
+    cdef public Keys keys, blind_keys
     cdef public list overwrites
 
 

@@ -49,10 +49,13 @@ class Acknowledgement:
 
 
 class Period:
-    """The overwrites behind an entry and a time. Each key has the place of its last one as its number."""
+    """The overwrites behind an entry and a time. Each key has the place of its last one as its number.
+
+    The blind ones have a table of their own. They count as later by a stricter rule, so they must not hide the others.
+    """
 
     def __init__(self, since: int, since_us: int) -> None:
-        self.since, self.since_us, self.keys = since, since_us, Keys()
+        self.since, self.since_us, self.keys, self.blind_keys = since, since_us, Keys(), Keys()
         self.overwrites: list[Overwrite] = []
 
 
@@ -68,7 +71,8 @@ class Overwrites:
     def note(self, keys: Sequence[bytes], timestamp: int, origin: int, is_blind: bool) -> None:
         """Take overwrites that are about to become part of the next entry."""
         if keys:
-            self._newer.keys.update(keys, len(self._newer.overwrites))
+            table = self._newer.blind_keys if is_blind else self._newer.keys
+            table.update(keys, len(self._newer.overwrites))
             self._newer.overwrites.append((timestamp, origin, self._log.last + 1, is_blind))
             self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
 
@@ -77,9 +81,26 @@ class Overwrites:
         origin, earliest_us = acknowledged.origin, acknowledged.earliest_us
         if not [other for other, latest in self._latest.items() if latest > earliest_us and other != origin]:
             return set()
-        lasts = {key: self._older.overwrites[place] for key, place in self._older.keys.among(keys)}
-        lasts |= {key: self._newer.overwrites[place] for key, place in self._newer.keys.among(keys)}
-        return {key for key, last in lasts.items() if acknowledged.loses_to(last)}
+        losing = set()
+        for key, overwrite in self._in_order(keys):
+            _, writer, _, is_blind = overwrite
+            if acknowledged.loses_to(overwrite):
+                losing.add(key)
+            elif writer == origin or not is_blind:
+                losing.discard(key)
+        return losing
+
+    def last_times(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """Return the timestamp of each key's last overwrite."""
+        return {key: overwrite[0] for key, overwrite in self._in_order(keys)}
+
+    def _in_order(self, keys: Sequence[bytes]) -> list[tuple[bytes, Overwrite]]:
+        """Return the known overwrites of these keys, those of each key in the order of execution."""
+        return [
+            (key, period.overwrites[place])
+            for period in (self._older, self._newer)
+            for key, place in sorted([*period.keys.among(keys), *period.blind_keys.among(keys)])
+        ]
 
     def forget_old(self, now_us: int) -> None:
         self._older, self._newer = self._newer, Period(self._log.last, now_us)

@@ -52,6 +52,7 @@ cdef extern from "<string.h>" nogil:
     void* memmem(const void* p, size_t n, const void* wanted, size_t wanted_n)
 
 cdef enum:
+    KEYS_COMPARED_MOST = 256        # of a client's unanswered requests, for each overwrite
     ORDERED_READS_MOST = 128        # behind one write; more would load the leader, and keep large replies in the log
     WITH_OWN_ROUTE = -2             # SourceConn.stream while a request of `has_own_route` may be unanswered
     TOUCH_PERIOD_BITS = 28          # a key that is read is touched in every period of 2 ** 28 ns, about 0.27 s
@@ -112,6 +113,25 @@ cdef bint meets_unlogged_read(SourceConn source, uint32_t token, bint has_severa
     for at in range(source.queue.head, source.unlogged_tail):
         one = source.queue.items[at & source.queue.mask]
         if one.state == REQUEST_WAITING and (has_several or one.is_wide or one.fragments != NULL or one.token == token):
+            return True
+    return False
+
+
+cdef bint follows_write(SourceConn source, uint64_t before_ns, uint32_t token, bint has_several) noexcept:
+    """Return whether a write that was read before that time is unanswered, and may have the same key.
+
+    An overwrite behind it must not be blind. The leader orders a blind one by its time, and so before that write.
+    """
+    cdef Request* one
+    cdef uint64_t at
+    for at in range(source.queue.head, source.queue.tail):
+        one = source.queue.items[at & source.queue.mask]
+        if one.started_ns >= before_ns:
+            break
+        if at - source.queue.head >= KEYS_COMPARED_MOST:
+            return True
+        if one.state == REQUEST_WAITING and one.conflict == CONFLICT_LEADER and at < source.write_tail and (
+                has_several or one.is_wide or one.token == token):
             return True
     return False
 
@@ -201,6 +221,10 @@ cdef class LogPath:
         if source.unlogged_tail > source.queue.head and needs_leader and strcmp(row.name, b"mc:gets") and (
                 meets_unlogged_read(source, place.token, place.has_several or is_split)):
             return False
+        if place.shard != self.owners.shard_index and self.owners.is_logged and row.conflict == CONFLICT_OVERWRITE and (
+                (place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_ONE
+                and follows_write(source, self.path.now_ns, place.token, place.has_several)):
+            return False                            # the first io worker cannot tell this one's clients apart
         if needs_leader and may_go:
             return not (self.owners.table.has_remote and changes_route(self, source, row, place, p, n))
         if not needs_leader and source.waking_tail > source.queue.head:
@@ -356,7 +380,9 @@ cdef class LogPath:
             if is_ordered:
                 asker.asked = p[:n]
                 asker.command = self.in_order(asker.asked, self.owners.table.has_remote)
-            asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE
+            asker.is_overwrite = request.level == LEVEL_ONE and row.conflict == CONFLICT_OVERWRITE and not (
+                request.client != NULL
+                and follows_write(<SourceConn>request.client, self.gathering.handed_ns + 1, 0, True))
             self.gathering.add(
                 asker, <size_t>request.client,
                 request.client != NULL and queue_len(&(<SourceConn>request.client).queue) == 1)

@@ -18,7 +18,7 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.late_writes import NO_KEYS, LaterWrites, Transaction
-from dynomite_mp.replication.log.overwrites import Acknowledgement
+from dynomite_mp.replication.log.overwrites import Acknowledgement, packed_uncertainty
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
@@ -220,7 +220,7 @@ def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_emptie
     later = [Transaction(20, 1, NO_KEYS, {})]
     peers = SimpleNamespace(reachable_since_ms=0)
     env = SimpleNamespace(wall_ms=int, now_ms=1000, peers=peers, limits=SimpleNamespace(silence_ms=500))
-    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 0), later, set(), False, env)
+    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 0), later, set(), {}, False, env)
     assert writes == [sets[number] for number in kept]
 
 
@@ -434,3 +434,44 @@ def test_a_set_behind_a_slow_link_keeps_its_order_with_an_overwrite(commands, is
         ask(machine, *text.split())
     world.run(2)
     assert (stored(leader, "k") == b"5") == is_set_last
+
+
+BEHIND_SLOW_LINK = {
+    "SET k 7 KEEPTTL; late": b"5",
+    "PEXPIRE k 0; late": b"5",
+    "INCR k; DEL k; late": b"5",
+    "INCR k; SET k 3; late": b"5",
+    "late; SET k 7 KEEPTTL": b"7",
+    "late; PEXPIRE k 0": None,
+    "late; DEL k; SET k 3": b"3",
+    "late; PEXPIRE k 0; SET k 3": b"3",
+    "DEL k; late; INCR k": b"6",
+}
+
+
+@pytest.mark.parametrize(("commands", "value"), BEHIND_SLOW_LINK.items())
+def test_a_set_behind_a_slow_link_among_several_writes(commands, value):
+    world = started()
+    leader, first, _ = leader_first(world)
+    ask(leader, "INCR", "k")
+    slow_down(world, leader, first, 60_000)
+    slow_down(world, first, leader, 60_000)
+    for text in commands.split("; "):
+        machine, words = (first, [b"SET", b"k", b"5"]) if text == "late" else (leader, text.encode().split())
+        send(machine, words, "DC_ONE", lambda *_: None)
+        world.run(0.003)
+    world.run(2)
+    assert stored(leader, "k") == value
+
+
+@pytest.mark.parametrize(
+    "other", [(MODIFY, 1, (), request("FLUSHDB"), b"", 0), (MODIFY, 0, (b"k", b"t"), request("COPY", "k", "t"), b"", 0)]
+)
+def test_a_clock_that_is_ahead_drops_no_increment_of_a_key_that_was_not_replaced(other):
+    datastore = replica_of(leader_first(started())[0]).copy.datastore
+    late = OVERWRITE, 0, (b"k",), request("SET", "k", 4), b"", 0
+    acknowledged = Acknowledgement(1, 0, 50, packed_uncertainty(10, 40, 50))
+    histories = KeyHistories(datastore, [late], acknowledged, True, 0, False)
+    histories.add(2, 20, None, [(MODIFY, 0, (b"k",), request("INCR", "k"), b"", 0)])
+    histories.add(2, 30, None, [other])
+    assert len(histories.merged(set(), 0)) == 2
