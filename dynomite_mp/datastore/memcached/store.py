@@ -20,9 +20,9 @@ from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
-from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion
+from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, KEYS, OVERWRITE, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, KEYS, KIND, OVERWRITE, WRITES, Entry, Write
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
@@ -104,7 +104,7 @@ class MemcacheStore:
         return False
 
     def discards_value(self, write: Write, now_ms: int) -> bool:
-        return False
+        return self._keyspace.is_whole(write) and not is_miss(write) and write[KIND] != CREATE
 
     def leaves_shard(self, write: Write) -> bool:
         return False

@@ -60,6 +60,9 @@ class KeyHistories:
         is_later = not is_own and self._acknowledged.precedes(when, is_blind)
         if is_later and when <= self._acknowledged.likely_us:
             writes = self._drop_replacing(writes, when)
+        elif is_blind and not (is_own or is_later):
+            repeated = {key for one in writes if one[KIND] != OVERWRITE for key in one[KEYS]}
+            self.drop_overwritten({key: when for one in writes for key in one[KEYS] if key not in repeated})
         for whole in writes:
             is_update = whole[KIND] == MODIFY and self._datastore.updates_in_place(whole)
             is_copy = self._has_links and (not whole[KEYS] or self._datastore.copies_key(whole))

@@ -221,9 +221,11 @@ cdef class LogPath:
         if source.unlogged_tail > source.queue.head and needs_leader and strcmp(row.name, b"mc:gets") and (
                 meets_unlogged_read(source, place.token, place.has_several or is_split)):
             return False
+        # The first io worker may divide this turn's requests, which matters unless all of them are overwrites.
+        cdef uint64_t before_ns = self.path.now_ns + (source.awaited_tail > source.queue.head)
         if place.shard != self.owners.shard_index and self.owners.is_logged and row.conflict == CONFLICT_OVERWRITE and (
                 (place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_ONE
-                and follows_write(source, self.path.now_ns, place.token, place.has_several)):
+                and follows_write(source, before_ns, place.token, place.has_several)):
             return False                            # the first io worker cannot tell this one's clients apart
         if needs_leader and may_go:
             return not (self.owners.table.has_remote and changes_route(self, source, row, place, p, n))

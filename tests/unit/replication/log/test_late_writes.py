@@ -475,3 +475,18 @@ def test_a_clock_that_is_ahead_drops_no_increment_of_a_key_that_was_not_replaced
     histories.add(2, 20, None, [(MODIFY, 0, (b"k",), request("INCR", "k"), b"", 0)])
     histories.add(2, 30, None, [other])
     assert len(histories.merged(set(), 0)) == 2
+
+
+def test_an_old_set_gets_no_increment_that_a_concurrent_set_has_replaced():
+    world = started()
+    leader, first, _ = leader_first(world)
+    slow_down(world, leader, first, 30_000)
+    slow_down(world, first, leader, 30_000)
+    deliver = delay_overwrites(first)
+    for machine, text in (leader, "INCR k"), (leader, "SET k 3"), (first, "SET k 10"):
+        send(machine, text.encode().split(), "DC_ONE", lambda *_: None)
+        world.run(0.003)
+    world.run(4)
+    deliver()
+    world.run(3)
+    assert stored(leader, "k") == b"10"
