@@ -1,4 +1,4 @@
-"""Replaces a small file so that a reader, or the next start after a crash, finds all of the old or the new content."""
+"""Replaces a file so that a reader, or the next start after a crash, finds all of the old or the new content."""
 
 import contextlib
 import os
@@ -25,7 +25,9 @@ def sync_file(fd: int, *, only_data: bool = False) -> None:
         on_synced()
 
 
-def write_atomically(path: Path, content: bytes | str, *, is_durable: bool = True, mode: int = 0o666) -> None:
+def write_atomically(
+    path: Path, content: bytes | str | Iterator[bytes], *, is_durable: bool = True, mode: int = 0o666
+) -> None:
     """Raise OSError if that fails; the old content then stays.
 
     Without `is_durable` nothing is synced, so a loss of power may leave the file empty.
@@ -33,7 +35,8 @@ def write_atomically(path: Path, content: bytes | str, *, is_durable: bool = Tru
     fresh = path.with_name(f"{path.name}.{os.getpid()}.new")
     try:
         with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-            file.write(content.encode() if isinstance(content, str) else content)
+            content = content.encode() if isinstance(content, str) else content
+            file.writelines(content if isinstance(content, Iterator) else [content])
             file.flush()
             if is_durable:
                 sync_file(file.fileno())

@@ -36,10 +36,10 @@ from pathlib import Path
 from typing import Final
 
 from dynomite_mp import checked_files, page_cache
-from dynomite_mp.atomic_file import sync_directory
+from dynomite_mp.atomic_file import sync_directory, write_atomically
 from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap, has_writes_after
 from dynomite_mp.datastore.position_chain import PositionChain
-from dynomite_mp.datastore.redis.append_only_scan import scan_commands
+from dynomite_mp.datastore.redis.append_only_scan import find_hpersists, scan_commands
 from dynomite_mp.errors import StoreError
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
 
@@ -57,6 +57,7 @@ MANIFEST_LINE: Final = re.compile(r"file (\S+) seq (\d+) type ([bih])( (start|en
 REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
 END_WITHOUT_CHECKSUM: Final = b"\xff" + bytes(8)  # with `rdbchecksum no`
 PIECE_BYTES: Final = 1 << 20
+DISTANT_MS: Final = 1 << 45  # in the year 3084; Redis accepts a field's deadline below 2**46
 
 
 class Damaged(Exception):
@@ -108,6 +109,36 @@ def check(directory: Path, *, has_replicas: bool, syncs_each: bool = False, run_
         forget_ends(directory)
     _remove(directory / FOLDER / SAMPLE)
     _remove(_gap_mark(newest))
+
+
+def protect_persisted_fields(directory: Path) -> None:
+    """Put a distant deadline before each HPERSIST in the checked files. Raise OSError.
+
+    While Redis loads the file, HPERSIST ignores a field whose deadline has passed by now. HPEXPIREAT does not.
+    """
+    for path in (one for one in files_in_use(directory) if ".incr." in one.name):
+        for unfinished in path.parent.glob(f"{path.name}.*.new"):
+            unfinished.unlink()
+        with _mapped(path) as content:
+            found = ((before, at, _extension(bytes(content[at:end]))) for before, at, end in find_hpersists(content))
+            if added := [(at, command) for before, at, command in found if content[before:at] != command]:
+                write_atomically(path, _with_commands(content, added), mode=path.stat().st_mode & 0o777)
+
+
+def _extension(hpersist: bytes) -> bytes:
+    count, _, _, length, rest = hpersist.split(b"\r\n", 4)
+    key_end, deadline = int(length[1:]) + 2, b"%d" % DISTANT_MS
+    head = b"*%d\r\n$10\r\nHPEXPIREAT\r\n%b\r\n%b" % (int(count[1:]) + 2, length, rest[:key_end])
+    return b"%b$%d\r\n%b\r\n$2\r\nXX\r\n%b" % (head, len(deadline), deadline, rest[key_end:])
+
+
+def _with_commands(content: memoryview, added: list[tuple[int, bytes]]) -> Iterator[bytes]:
+    begin = 0
+    for end, command in (*added, (len(content), b"")):
+        for at in range(begin, end, PIECE_BYTES):
+            yield bytes(content[at : min(at + PIECE_BYTES, end)])
+        yield command
+        begin = end
 
 
 def _evidence_of_gap(path: Path, end: int, run_id: int) -> list[Path]:

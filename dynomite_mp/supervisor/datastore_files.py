@@ -44,6 +44,8 @@ def prepare(parts: Boot, *, drops_damaged_keys: bool = False) -> None:
     elif store.has_append_only_file:
         directory, syncs_each = Path(store.directory), not parts.config.datastore_sync_ms
         append_only.check(directory, has_replicas=has_replicas(parts), syncs_each=syncs_each, run_id=parts.run_id)
+        if store.binary.name == "redis" and store.binary.version >= (7, 4, 0):
+            append_only.protect_persisted_fields(directory)
     _note_clock(parts)
 
 

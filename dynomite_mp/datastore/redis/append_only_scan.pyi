@@ -9,3 +9,6 @@ def scan_commands(
     A MULTI inside a transaction is damage, unless `allows_nesting` is set.
     `accepts` gets the key and the value of each SET of a reserved key. A SET that it refuses is damage.
     """
+
+def find_hpersists(content: bytes | memoryview) -> list[tuple[int, int, int]]:
+    """Return three offsets for each HPERSIST: of the command before it, of itself, and of its end."""

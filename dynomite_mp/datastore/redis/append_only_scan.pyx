@@ -95,3 +95,21 @@ def scan_commands(content, bint allows_nesting, accepts):
         return aof_scan(<const char*>view.buf, view.len, allows_nesting, accepts)
     finally:
         PyBuffer_Release(&view)
+
+
+def find_hpersists(content):
+    cdef Py_buffer view
+    cdef int64_t at = 0, previous = 0, end, name, count = 0
+    cdef int nesting = 0
+    cdef list found = []
+    PyObject_GetBuffer(content, &view, PyBUF_SIMPLE)
+    cdef const char* p = <const char*>view.buf
+    try:
+        while 0 <= at < view.len:
+            end, name = aof_command(p, at, view.len, &nesting), aof_length(p, at, view.len, c"*", &count)
+            if 0 < name < end and count > 4 and strncasecmp(p + name, b"$8\r\nhpersist", 12) == 0:
+                found.append((previous, at, end))
+            previous, at = at, end
+        return found
+    finally:
+        PyBuffer_Release(&view)

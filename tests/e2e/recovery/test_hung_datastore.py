@@ -182,3 +182,15 @@ def test_the_only_copy_is_not_restarted(nodes: Nodes) -> None:
     get_stuck(node)
     wait_for(lambda: figures(node)["datastore_unresponsive_seconds"] > STUCK_TIMEOUTS / 4 + 1, 30, "the time to pass")
     assert node.pid_of("datastore") == pid
+
+
+def test_a_read_only_script_without_keys_hangs_only_one_datastore() -> None:
+    with running_cluster(LAYOUTS["1x3"], replication="log", timeout=3000, peer_silence_ms=1500) as running:
+        running.wait_leading()
+        leader = running.leader_of(b"k")
+        others = [node for node in running.nodes if node is not leader]
+        with others[0].connect(30) as client:
+            assert "outcome unknown" in str(client.call("EVAL_RO", "while true do end", 0))
+        for node in others:
+            with node.store() as store:
+                assert store.call("PING") == b"PONG"

@@ -79,7 +79,7 @@ class Administration:
         is_led_elsewhere = session.database and not context.command_path.leads(anchor(session.database))
         is_on_keys = words[0].lower() == b"debug" and b"".join(words[1:2]).lower() in DEBUG_ON_KEYS
         if (is_led_elsewhere and words[0].lower() != b"save") or (is_on_keys and session.database):
-            return await context.read_at_leader(session, context.keys_of(session, asked), asked)
+            return await context.client_read_at_leader(session, context.keys_of(session, asked), asked)
         await context.until_logged()
         return await context.send(session, asked)
 

@@ -14,6 +14,7 @@ from dynomite_mp.membership.slots import Member
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode.questions import ALL_NODES, ALL_NODES_LOCAL_ANSWERS, OWN_DATACENTER, OWN_NODE
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.protocol.redis.categories import may_hang
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.databases import anchor, named
 from dynomite_mp.protocol.redis.framer import frame_keys
@@ -187,8 +188,15 @@ class CommandContext:
         """Run a request unchanged at the leader of its keys, or at the leader of its database if it has no keys."""
         keys, row = self.keys_of(session, asked), command_of(transactions.words_of(asked))
         if row is not None and row.access == "read":
-            return await self.read_at_leader(session, keys, asked)
+            return await self.client_read_at_leader(session, keys, asked)
         return await self.send_transaction(session, keys, transactions.SINGLE, [asked])
+
+    async def client_read_at_leader(self, session: Session, keys: Sequence[bytes], asked: bytes) -> bytes:
+        """Run a client's own read at the leader. Only the log may send a slow one again, because it knows whether that
+        read has hung a datastore."""
+        if self.command_path.is_logged and may_hang(asked):
+            return await self.send_transaction(session, keys, transactions.READ, [asked])
+        return await self.read_at_leader(session, keys, asked)
 
     async def read_at_leader(self, session: Session | None, keys: Sequence[bytes], asked: bytes) -> bytes:
         """Run a read at the leader. If the leader is lost, retry for up to `timeout` from the first loss.

@@ -1,0 +1,49 @@
+"""Redis 8 ignores an HPERSIST in its append-only file if the field's former deadline has passed."""
+
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from dynomite_mp.datastore import append_only, managed
+from dynomite_mp.protocol.redis.requests import request
+from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
+from tests.kit.nodes import wait_for
+from tests.kit.rdb_values import servers
+
+
+def test_each_hpersist_gets_one_extension_and_values_stay(tmp_path):
+    persist = request(b"hPersist", b"h", b"FIELDS", 1, b"f")
+    extension = request(b"HPEXPIREAT", b"h", append_only.DISTANT_MS, b"XX", b"FIELDS", 1, b"f")
+    other = request(b"SET", b"k", persist) + b"#TS:1\r\n"
+    (folder := tmp_path / append_only.FOLDER).mkdir()
+    (folder / append_only.MANIFEST).write_text("file appendonly.aof.1.incr.aof seq 1 type i\n")
+    (path := folder / "appendonly.aof.1.incr.aof").write_bytes(2 * (persist + other))
+    for _ in range(2):
+        append_only.protect_persisted_fields(tmp_path)
+        assert path.read_bytes() == 2 * (extension + persist + other)
+
+
+@pytest.mark.slow
+def test_a_persisted_field_survives_a_restart_after_its_former_deadline():
+    found = [one for one in map(managed.identify, servers()) if one.name == "redis" and one.version >= (8, 0, 0)]
+    if not found:
+        pytest.skip("needs Redis 8")
+
+    def with_redis_8(nodes):
+        for node in nodes:
+            node.environ["PATH"] = str(Path(found[0].path).parent)
+
+    with log_stage(prepare=with_redis_8, datastore_persistence="aof_everysec", **PATIENT) as stage:
+        leader, follower, _ = leader_first(stage.cluster)
+        script = "redis.call('HSETEX', 'h','PX',1500,'FIELDS',1,'f',1) return redis.call('HPERSIST', unpack(ARGV))"
+        assert leader.call("EVAL", script, 1, "h", "h", "FIELDS", 1, "f") == [1]
+        deadline_s = time.time() + 1.6
+        stage.cluster.wait_equal()
+        wait_for(lambda: time.time() > deadline_s, 10, "the former deadline")
+        os.kill(follower.pid_of("datastore"), signal.SIGKILL)
+        assert leader.call("INCR", "n") == 1
+        stage.cluster.wait_equal()
+        assert stored(follower, "HPTTL", "h", "FIELDS", 1, "f") == [-1]
