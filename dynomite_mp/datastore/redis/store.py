@@ -368,15 +368,16 @@ class RedisStore:
         return writes + (yield from self._measured_dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
-        """A value as ordinary commands. A stream or a hash with expiring fields is restored from the oldest form that
-        it has, unless that is too large. It also needs commands if it has no form that all servers read."""
+        """A value as ordinary commands. A stream is restored from its oldest form, unless that is too large or not all
+        servers read it. Redis and Valkey have no common form of a hash with expiring fields."""
 
         def ask(commands: Sequence[bytes]) -> Job[list[bytes]]:
             return self._transactions.one_by_one([(database, command) for command in commands], 2)
 
         plain = None if is_error(dump) else plain_value(text_of(dump), keeps_counters=True)
         is_special = not (plain or is_error(dump))
-        needs_commands = is_special and (kind == elements.STREAM or has_ambiguous_element(text_of(dump)))
+        is_collection = kind in (elements.HASH, elements.STREAM)
+        needs_commands = is_special and (is_collection or has_ambiguous_element(text_of(dump)))
         if (is_special or kind not in elements.TYPES) and not needs_commands:
             if is_error(dump):
                 return [_failing(UNREADABLE % dump[1:-2])]
@@ -385,7 +386,7 @@ class RedisStore:
                 self._note_largest(*(yield from ask([LARGEST])))
             if len(payload) <= self._largest_bytes:  # otherwise RESTORE would close the connection
                 return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
-            if kind not in (elements.HASH, elements.STREAM):
+            if not is_collection:
                 return [_failing(TOO_LARGE % len(payload))]
         try:
             commands = yield from elements.commands_for(key, kind, ask, has_field_deadlines=is_special)

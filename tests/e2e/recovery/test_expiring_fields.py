@@ -1,4 +1,4 @@
-"""Redis 8 ignores an HPERSIST in its append-only file if the field's former deadline has passed."""
+"""Hash fields with deadlines survive a restart of Redis 8, and a full sync between Redis and Valkey."""
 
 import os
 import signal
@@ -26,15 +26,33 @@ def test_each_hpersist_gets_one_extension_and_values_stay(tmp_path):
         assert path.read_bytes() == 2 * (extension + persist + other)
 
 
-@pytest.mark.slow
-def test_a_persisted_field_survives_a_restart_after_its_former_deadline():
+@pytest.fixture
+def redis_8():
     found = [one for one in map(managed.identify, servers()) if one.name == "redis" and one.version >= (8, 0, 0)]
-    if not found:
-        pytest.skip("needs Redis 8")
+    return found[0].path if found else pytest.skip("needs Redis 8")
 
+
+@pytest.mark.slow
+def test_a_full_sync_copies_expiring_fields_between_redis_and_valkey(redis_8):
+    def mixed(nodes):
+        for node, binary in zip(nodes, (redis_8, managed.bundled_binary()), strict=True):
+            node.environ["PATH"] = str(Path(binary).parent)
+
+    with log_stage("1x2", prepare=mixed, **PATIENT) as stage:
+        leader, follower = leader_first(stage.cluster)
+        assert leader.call("HSET", "h", "f", 1, "g", 2) == 2
+        assert leader.call("HPEXPIREAT", "h", 1 << 42, "FIELDS", 1, "f") == [1]
+        wait_for(lambda: stored(follower, "HPEXPIRETIME", "h", "FIELDS", 1, "f") == [1 << 42], 30, "the deadline")
+        stored(follower, "FLUSHALL")
+        stage.cluster.wait_equal()
+        assert stored(follower, "HPEXPIRETIME", "h", "FIELDS", 2, "f", "g") == [1 << 42, -1]
+
+
+@pytest.mark.slow
+def test_a_persisted_field_survives_a_restart_after_its_former_deadline(redis_8):
     def with_redis_8(nodes):
         for node in nodes:
-            node.environ["PATH"] = str(Path(found[0].path).parent)
+            node.environ["PATH"] = str(Path(redis_8).parent)
 
     with log_stage(prepare=with_redis_8, datastore_persistence="aof_everysec", **PATIENT) as stage:
         leader, follower, _ = leader_first(stage.cluster)
