@@ -153,6 +153,9 @@ class FlushRules(Protocol):
     def is_whole(self, write: Write) -> bool:
         """Whether it replaces or deletes the value of its key."""
 
+    def outlives_flush(self, key: bytes) -> bool:
+        """Whether flushes leave that key and its writes alone."""
+
     def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
         """Return a flush that keeps those keys. With `ranges`, it keeps the keys of all other tokens too."""
 

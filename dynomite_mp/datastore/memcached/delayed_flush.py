@@ -1,11 +1,12 @@
-"""The item that stands for a flush_all with a delay, until the leader of the item's shard carries the flush out.
+"""The item that stands for a flush_all with a delay, until every shard of its datacenter has carried the flush out.
 
-The log replicates it like any item. So it survives failovers, full syncs and moves, a later one replaces it, and any
-flush deletes it, which is how memcached treats a delayed flush. memcached's own delay would end at another point of the
-log in each replica, and a replica that was down or has restarted would miss it.
+The log replicates it like any item. So it survives failovers, full syncs and moves, and a later one replaces it.
+memcached's own delay would end at another point of the log in each replica, and a replica that was down or has
+restarted would miss it.
 
 Invariants:
-- only the log deletes the item. A replica remembers it, and stores it again after an eviction;
+- only a write of its key deletes the item. A replica remembers it, and stores it again after an eviction or a flush;
+- a finished flush deletes only its own item. A client's flush_all without a delay deletes any;
 - the leader's clock sets the deadline, and a later step of a clock does not change the time that is left.
 """
 
@@ -22,6 +23,8 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 KEY: Final = b"\xffdyno: delayed flush"  # no text command can name a key with a space
 KEY_IN_LINE: Final = base64.b64encode(KEY)
 READ: Final = line_of(b"mg", KEY, b"v f t")
+IF_PENDING: Final = b"Opending"
+"""With a flush's number, this flag limits a request to the item of that flush."""
 VALUE: Final = re.compile(rb"(\d{1,18}) (\d{1,19}) (.*)", re.DOTALL)
 RELATIVE_MOST_MS: Final = 30 * 86_400_000  # a larger delay is a Unix time
 EARLY_MS: Final = 500  # as in memcached, a delayed flush is over at its deadline, and spares what is stored afterwards
@@ -38,6 +41,13 @@ class DelayedFlush(NamedTuple):
 
     def request(self) -> bytes:
         return put(KEY, Item(b"%d %d %b" % self, 0, 0))
+
+    def check(self) -> bytes:
+        """Return a request that the leader answers with HD, unless this flush is finished or replaced."""
+        return request(b"mc:mg.led", KEY, line_of(b"mg", KEY, b"%b%d" % (IF_PENDING, self.number)))
+
+    def removal(self) -> bytes:
+        return request(b"mc:md", KEY, line_of(b"md", KEY, b"%b%d" % (IF_PENDING, self.number)))
 
     def command(self, overdue_s: float) -> bytes:
         """Return the flush for the leaders. Its id rises with the deadline, because a shard keeps only the highest."""

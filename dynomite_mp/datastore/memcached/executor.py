@@ -28,8 +28,8 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Attempts, Job
+from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
-from dynomite_mp.datastore.memcached.delayed_flush import with_deadline
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
@@ -128,6 +128,8 @@ class MemcacheExecutor:
         command = absolute_request(command, now_ms)
         words = words_in(command)
         if words[1] == DELAYED_FLUSH:
+            if any(flag.startswith(IF_PENDING) for flag in flags_in(words)):
+                return self._prepare_if_pending(command)
             command = with_deadline(command, now_ms)
             words = words_in(command)
         keys, name = keys_in(words), words[0]
@@ -137,6 +139,17 @@ class MemcacheExecutor:
             return Work(False, (), [Step(command, words)], len(command))
         size_bytes = len(command) + (self._keyspace.item_bytes_most // UNKNOWN_PER_ITEM if name in LOG_ITEM else 0)
         return Work(True, keys, [Step(command, words)], size_bytes, is_overwrite=name in OVERWRITES)
+
+    def _prepare_if_pending(self, command: bytes) -> Work:
+        """The removal of a finished flush is logged as a miss, so that a concurrent delayed flush stays."""
+        flush = self._transactions.delayed.flush
+        if flush and command == flush.removal():
+            work = self.prepare_writes([(*miss(DELAYED_FLUSH)[:4], NO_COPY, 0)])
+        else:
+            work = Work(False, (), [], len(command))
+            work.reply = b"HD\r\n" if flush and command == flush.check() else b"EN\r\n"
+        work.watched = [DELAYED_FLUSH]
+        return work
 
     def prepare_run(self, commands: Sequence[bytes], protocol: int, now_ms: int) -> Work:
         raise AssertionError("MemcacheCommands.joining accepts no command")

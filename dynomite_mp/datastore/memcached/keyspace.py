@@ -50,6 +50,9 @@ class Keyspace:
         is_change = write[KIND] == EXPECT or write[EXPECTED] or not write[COMMAND]
         return not is_change and words_in(write[COMMAND])[0] not in MARKS
 
+    def outlives_flush(self, key: bytes) -> bool:
+        return key == KEY
+
     def flush_except(self, kept: Collection[bytes], ranges: Ranges = ()) -> Write:
         """A follower of release 0.3.0 keeps nothing, as if it had evicted those items."""
         return OVERWRITE, 0, (), FLUSH, pack((sorted(kept), ranges)) if kept or ranges else b"", 0
@@ -65,8 +68,8 @@ class Keyspace:
         return Work(False, (), [], len(FLUSH), reply=b"OK\r\n")
 
     def finish_flush(self) -> Job[None]:
-        """The keys that it was to keep are unknown. They may become misses, but a delayed flush must not be lost."""
-        return self.flush(self.flush_except([KEY]))
+        """The keys that it was to keep are unknown, so they become misses."""
+        return self.flush(self.flush_except(()))
 
     def flush(self, write: Write) -> Job[None]:
         """Delete the shard's items, within the transaction that is under way.
@@ -74,12 +77,12 @@ class Keyspace:
         Each replica lists its own keys, because it may hold items that the leader has evicted.
         """
         kept, ranges = unpack(write[EXPECTED]) if write[EXPECTED] else ((), ())
-        is_in_range, spared, cursor = self._owns, set(kept), 0
+        is_in_range, spared, cursor = self._owns, {KEY, *kept}, 0
         if ranges:
             assert self._options.keys_in is not None
             is_in_range = self._options.keys_in(ranges)
-        if is_in_range(KEY) and KEY not in spared:
-            self._transactions.delayed.flush = None
+        if self._transactions.delayed.flush:
+            kept = [KEY, *kept]
         if self._options.is_only_shard and not ranges and (yield from self._flush_at_once(kept)):
             return
         while True:

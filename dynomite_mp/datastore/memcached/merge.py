@@ -17,6 +17,7 @@ docs/memcached.md states the rules for users.
 
 from typing import Final
 
+from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.writes import (
     MARKS,
     Words,
@@ -53,6 +54,7 @@ class ItemConflicts:
     """See datastore.interface.Conflicts. The fields describe the writes of the leader's side."""
 
     def __init__(self) -> None:
+        self._outlives_flush = False
         self._reset()
 
     def _reset(self) -> None:
@@ -66,6 +68,7 @@ class ItemConflicts:
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         kind, database, keys, command, increment, _ = write
+        self._outlives_flush = DELAYED_FLUSH in keys
         if kind == RESTATE or (is_miss(write) and not is_merged):
             self._add = b""
             if command == flushed_miss(keys[0]):
@@ -126,7 +129,7 @@ class ItemConflicts:
     def outdate(self, timestamp: int, write: Write) -> None:
         _, _, keys, command, increment, _ = write
         if not keys:
-            if timestamp > self._stored:
+            if timestamp > self._stored and not self._outlives_flush:
                 self._is_added = self._is_deleted = self._is_stored = False
                 self._is_written &= self._last >= timestamp
                 self._add = b""

@@ -10,6 +10,7 @@ Invariants:
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import EXPECTED, KEYS, KIND, PUBLISHED, WANTED, Write, unpack
@@ -72,12 +73,16 @@ class Flushes:
         so that it is read again. The exception is a sender of release 0.3.0, which never reports a flush."""
         for name, timestamp in self._positions.flushes_in(self._copy.origins).items():
             if theirs.get(name, 0) < timestamp:
-                owns = self._owns[name]
+                owns = partial(self._is_flushed, name)
                 if status is None or status.first is not None:
                     writes = [_offer(one) if one[KIND] == PUBLISHED and owns(one[KEYS][0]) else one for one in writes]
                 if clock < timestamp:
                     writes = [one for one in writes if one[KIND] in (PUBLISHED, WANTED) or not owns(one[KEYS][0])]
         return writes
+
+    def _is_flushed(self, name: int, key: bytes) -> bool:
+        rules = self._copy.datastore.flush_rules
+        return rules is not None and self._owns[name](key) and not rules.outlives_flush(key)
 
 
 def _includes(outer: Sequence[tuple[int, int]], inner: Sequence[tuple[int, int]]) -> bool:

@@ -199,6 +199,10 @@ class Merge:
         """In a cache, the values from before that time conflict with no write."""
         self._last_flush_us = max(self._last_flush_us, timestamp)
 
+    def _outlives_flush(self, key: bytes) -> bool:
+        rules = self._copy.datastore.flush_rules
+        return rules is not None and rules.outlives_flush(key)
+
     def look_up(self, keys: Iterable[bytes]) -> Job[None]:
         """Take note of the keys that the leader has, before the other side's writes of them are merged."""
         if not self._since and (new := [key for key in dict.fromkeys(keys) if key not in self._was_here]):
@@ -259,7 +263,7 @@ class Merge:
         """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
             return [(CANCELLED, 0, (), b"", pack(operation[WRITES]), 0)], []
-        if self._flushed_us:
+        if self._flushed_us and not any(self._outlives_flush(key) for one in operation[WRITES] for key in one[KEYS]):
             self._unflushed.update(key for one in operation[WRITES] if one[KIND] == MODIFY for key in one[KEYS])
             if operation[TIMESTAMP] < self._flushed_us:
                 return [], []
@@ -300,7 +304,8 @@ class Merge:
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
         losing.update(filter(self._was_here.get, timestamps))
-        losing.update(key for key, when in timestamps.items() if when < self._flushed_us or key in self._unflushed)
+        flushed = (key for key, when in timestamps.items() if when < self._flushed_us or key in self._unflushed)
+        losing.update(key for key in flushed if not self._outlives_flush(key))
         emptied = (write[KEYS][0] for write in writes if write[DATABASE] in self._emptied)
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]
@@ -311,7 +316,8 @@ class Merge:
         if self.is_complete:
             return False
         log = self._copy.log
-        changes = log.changes.get([key, ALL_KEYS]).values()  # first, because damage to the table shortens its span
+        keys = [key] if self._outlives_flush(key) else [key, ALL_KEYS]
+        changes = log.changes.get(keys).values()  # first, because damage to the table shortens its span
         if log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
             return True
         return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes)

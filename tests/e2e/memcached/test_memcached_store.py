@@ -422,3 +422,19 @@ def test_a_delayed_flush_counts_from_the_leaders_clock_and_keeps_its_time_throug
         wall_ms += step_ms
         assert store.delayed.left_ms == 60_000
         assert run(store.values([KEY], False, wall_ms))[0][3] == DelayedFlush(wall_ms + 60_000, 1, b"dc1").request()
+
+
+def test_a_replaced_flush_is_not_pending_and_does_not_remove_its_successor():
+    with BareMemcached() as server, server.connect() as client:
+        run, store = Replica(client, b"").run, MemcacheStore("shard", lambda _: True, StoreOptions(clock_ms=now_ms))
+        run(store.open())
+
+        def is_hit(command):
+            work = store.executor().prepare(command, 2, now_ms())
+            run(store.executor().run([work], b"record", now_ms))
+            return work.reply.startswith(b"HD")
+
+        first, second = (DelayedFlush(60_000, number, b"dc1") for number in (1, 2))
+        assert is_hit(first.request()) and is_hit(first.check()) and is_hit(second.request())
+        assert not is_hit(first.check()) and not is_hit(first.removal())
+        assert is_hit(second.check()) and is_hit(second.removal()) and not is_hit(second.check())

@@ -243,6 +243,52 @@ def test_a_shard_carries_out_a_delayed_flush_once():
             assert client.get([new])
 
 
+def test_the_next_leader_finishes_a_delayed_flush_that_has_missed_a_shard():
+    with started({"dc1": {"r1": "oo", "r2": "oo"}}, write_consistency="DC_QUORUM") as cluster:
+        cluster.wait_leading()
+        leader, owners = cluster.leader_of(KEY), cluster.owners(KEY)
+        others = [node for node in cluster.nodes if node not in owners]
+        near, far = cluster.key_of(leader), cluster.key_of(others[0])
+        with Text(leader.host) as client:
+            add(client, near)
+            add(client, far)
+            set_links("down", owners, others)
+            assert client.call(b"flush_all 1") == b"OK\r\n"
+            wait_held(owners, {}, near)
+            add(client, near)
+        leader.kill()
+        leader.start()
+        set_links("up", owners, others)
+        wait_held(others, {}, far)
+        wait_for(lambda: not any(map(has_delayed_flush, owners)), 30, "the end of the flush")
+        wait_held(owners, {near: b"1"})
+
+
+@pytest.mark.parametrize("case", ["minority", "majority", "datacenters"])
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_only_a_new_flush_all_cancels_the_delayed_flush_of_the_other_side(case, is_cancelled):
+    layout, side, _ = CASES[case]
+    with started(layout) as cluster:
+        cluster.wait_leading()
+        sides = cluster.nodes[:1], cluster.nodes[1:]
+        with Text(sides[side][0].host) as here, Text(sides[1 - side][0].host) as there:
+            add(here, b"old")
+            wait_held(cluster.nodes, {b"old": b"1"})
+            assert here.call(b"flush_all %d" % (8000 if is_cancelled else 3)) == b"OK\r\n"
+            wait_for(lambda: all(has_delayed_flush(one) or not held(one, b"old") for one in cluster.nodes), 30, "it")
+            set_links("down", *sides)
+            assert there.call(b"flush_all 9000") == b"OK\r\n"
+            if is_cancelled:
+                wait_for(lambda: {"isolated", "leader"} & set(roles(cluster.nodes[0])), 30, "a leader on each side")
+                assert here.call(b"flush_all") == b"OK\r\n"
+            wait_for(lambda: not any(map(has_delayed_flush, sides[side])), 30, "the end of the first flush")
+            add(here, b"a")
+            add(there, b"b")
+        set_links("up", *sides)
+        wait_held(cluster.nodes, {b"a": b"1", b"b": b"1"}, b"old")
+        wait_for(lambda: set(map(has_delayed_flush, cluster.nodes)) == {not is_cancelled}, 30, "the merged item")
+
+
 def has_delayed_flush(node):
     with store_of(node) as datastore:
         return datastore.call(READ.strip()).startswith(b"VA")

@@ -76,7 +76,7 @@ class MemcacheDispatcher:
         self._flushes: dict[int, asyncio.Future[bytes]] = {}
         self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
         self._flushed: dict[int, set[str]] = {}  # for each flush, the shards that have carried it out
-        self._due: DelayedFlush | None = None  # the last one for which a task was started, unless that has failed
+        self._due: DelayedFlush | None = None  # the last one for which a task was started, until that ends
         self._service: LogService | None = None
         self._log_path, self._answers = path.log, path.answers
         broadcasts.handlers |= {
@@ -169,7 +169,8 @@ class MemcacheDispatcher:
         if context.command_path.is_logged and not delay_s:
             number = secrets.randbits(63)
             await drain_outboxes(context)  # a leader drops an earlier set that arrives after the flush
-            return await self._prepare_flush(session, number) or await self._flush_by_log(session, number)
+            reply = await self._prepare_flush(session, number) or await self._flush_by_log(session, number)
+            return await self._cancel_delayed_flush(session) if reply == OK else reply
         if context.command_path.is_logged and not any(await context.broadcasts.ask(OWN_NODE, "has_older_peers")):
             return await self._delay_flush(session, delay_s)
         is_by_key = not (delay_s or await self._have_all_writes())
@@ -208,14 +209,8 @@ class MemcacheDispatcher:
         return await self._delete_each(session) if has_older or not (near == remote or context.has_one_owner) else b""
 
     async def _flush_by_log(self, session: Session | None, number: int, command: bytes = FLUSH) -> bytes:
-        """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush.
-
-        A delayed flush has no session. Its client has the reply, so it waits for no other datacenter.
-        """
-        context = self.context
-        wanted = LEVELS.get((session or context.config).write_consistency, AT_MAJORITY)
-        if session is None and wanted == AT_EVERY_DATACENTER:
-            wanted = AT_MAJORITY
+        """Flush every shard of this datacenter at its leader. A leader of release 0.3.0 cannot merge a flush."""
+        context, wanted = self.context, self._level_of(session)
         has_older = any(await context.broadcasts.ask(OWN_NODE, "has_older_peers"))
         level, command = (AT_MAJORITY, FLUSH) if has_older else (wanted, command)
         while (said := await context.broadcasts.ask(OWN_NODE, "flush_shards", number, level, command)) == [b""]:
@@ -223,6 +218,16 @@ class MemcacheDispatcher:
         if said == [error_line("no_majority")] and wanted == AT_ANY:
             return await self._delete_each(session) or OK
         return said[0] if said else error_line("call_lost")
+
+    def _level_of(self, session: Session | None) -> int:
+        """A delayed flush has no session. Its client has the reply, so it waits for no other datacenter."""
+        level = LEVELS.get((session or self.context.config).write_consistency, AT_MAJORITY)
+        return AT_MAJORITY if session is None and level == AT_EVERY_DATACENTER else level
+
+    async def _cancel_delayed_flush(self, session: Session) -> bytes:
+        """This follows the flush, because a hand-over skips the writes before a flush."""
+        reply = await self.context.send(session, request(b"mc:delete", KEY))
+        return reply if is_error(reply) else OK
 
     async def _delay_flush(self, session: Session, delay_s: int) -> bytes:
         context = self.context
@@ -269,22 +274,31 @@ class MemcacheDispatcher:
             self.context.spawn(self._flush_when_due(flush, item.left_ms))
 
     async def _flush_when_due(self, flush: DelayedFlush, left_ms: int) -> None:
-        """While the item is there, its leader tries again at a tick. Afterwards, only this task knows of the flush."""
+        """The item stays until all shards are flushed, so the next leader can finish what this task has begun."""
         loop = self.context.loop
         deadline_s = loop.time() + left_ms / 1000
         await asyncio.sleep(max(left_ms - EARLY_MS, 0) / 1000)
         await drain_outboxes(self.context)  # meanwhile, a node that was paused learns whether it still leads
-        if self._delayed_flush(only_led=True) == flush:
+        if self._delayed_flush(only_led=True) == flush and await self._is_hit(flush.check()):
             if flush.number not in self._flushed and (refusal := await self._prepare_flush(None, flush.number)):
                 log.warning("a delayed flush_all may miss other datacenters: %s", refusal.strip().decode("latin-1"))
             while await self._flush_by_log(None, flush.number, flush.command(loop.time() - deadline_s)) != OK:
                 self._flushes.pop(flush.number, None)
-                if self._delayed_flush() == flush:
-                    break
                 await asyncio.sleep(RETRY_S)
-            else:
-                return
-        self._due = None
+            await self._is_hit(flush.removal())
+        if self._due == flush:
+            self._due = None  # if the item is still there, its leader tries again at a tick
+
+    async def _is_hit(self, command: bytes) -> bool:
+        """Send a request for the item of a delayed flush to its leader, at the level of that flush."""
+        if (service := self._service) is None or self._answers.get_gate():
+            return False
+        reply: asyncio.Future[bytes] = self.context.loop.create_future()
+        coordinator = next(one for one in service.node.coordinators if service.keys_in(one.shard)(KEY))
+        service.node.read_clock()
+        coordinator.submit(reply.set_result, command, -1, is_write=True, level=self._level_of(None), protocol=0)
+        self._log_path.wake()
+        return (await asyncio.shield(reply)).startswith(b"HD")
 
     def _is_logged(self, number: int) -> bool | None:
         """The form of outbox_barrier that a node of release 0.3.0 asks for."""
@@ -345,7 +359,7 @@ class MemcacheDispatcher:
         return False
 
     async def _delete_each(self, session: Session | None) -> bytes:
-        """Delete all keys one by one, and a delayed flush last. Return an error, or empty bytes on success."""
+        """Delete all keys one by one, except a delayed flush. Return an error, or empty bytes on success."""
         cursor = b""
         while cursor != b"0":
             told: asyncio.Future[bytes] = self.context.loop.create_future()
@@ -355,7 +369,6 @@ class MemcacheDispatcher:
             after, keys = elements_of(page)
             cursor = text_of(after)
             names = [key for key in map(text_of, elements_of(keys)) if key != KEY]
-            names += [KEY] * (cursor == b"0" and self.context.command_path.is_logged)
             deletions = (self.context.send(session, request(b"mc:delete", key)) for key in names)
             if refusal := next(filter(is_error, await asyncio.gather(*deletions)), b""):
                 return refusal
