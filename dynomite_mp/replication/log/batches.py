@@ -342,6 +342,9 @@ class Batches:
         if losing or later:
             work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
+        for one in later:  # the next late overwrite must find this one before the writes that have overtaken both
+            if one.started_us > acknowledged.likely_us:
+                timestamp = min(timestamp, one.started_us - 1)
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)
         return True

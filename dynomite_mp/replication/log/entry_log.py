@@ -19,6 +19,7 @@ from dynomite_mp.protocol.log.entries import (
     KEYS,
     KIND,
     REPLAY,
+    REPLY,
     SEQ_BITS,
     SOURCE,
     START,
@@ -42,6 +43,8 @@ log = logging.getLogger("dynomite_mp.io")
 Terms = list[tuple[int, int]]
 """Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
+BLIND_REPLY: Final = b""
+"""The stored reply of a blind overwrite."""
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
@@ -312,7 +315,10 @@ class EntryLog:
 
 
 def _is_merged(operation: Operation) -> bool:
-    return operation[SOURCE] > AT_ONE or REPLAY in [write[KIND] for write in operation[WRITES]]
+    """Any blind overwrite may be late. One that has followed a RENAME has no REPLAY to show that."""
+    if operation[SOURCE] > AT_ONE or operation[REPLY] == BLIND_REPLY:
+        return True
+    return REPLAY in [write[KIND] for write in operation[WRITES]]
 
 
 def _keys_in(operation: Operation) -> list[bytes]:

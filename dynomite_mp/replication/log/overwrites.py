@@ -4,12 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.entry_log import BLIND_REPLY as BLIND_REPLY
 from dynomite_mp.replication.log.entry_log import EntryLog
 
 Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""
-BLIND_REPLY: Final = b""
-"""The stored reply of a blind overwrite."""
 SPAN_LIMIT_US: Final = 1 << 40
 
 

@@ -65,3 +65,16 @@ def timed(machine, *words, level="DC_ONE"):
     send(machine, asked, level, lambda _, reply: found.append((reply, (world.now_us - began_us) / 1e6)))
     assert world.run(10, lambda: found), f"no reply to {words}"
     return found[0]
+
+
+def slow_down(world, sender, target, delay_us):
+    """Delay one direction, which loosens one bound of the clocks' difference by as much."""
+    carry = world.carry
+
+    def slowly(source, to, *arguments, **named):
+        if (source, to) == (sender.member, target.member):
+            world.stall([source], [to], delay_us / 1e6)
+        carry(source, to, *arguments, **named)
+
+    world.carry, world.latency_us = slowly, lambda: 100
+    world.run(3)

@@ -21,7 +21,7 @@ from dynomite_mp.replication.log.late_writes import NO_KEYS, LaterWrites, Transa
 from dynomite_mp.replication.log.overwrites import Acknowledgement, packed_uncertainty
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, slow_down, stored
 
 CASES = {
     "increments": ("old", ["INCR k", "INCRBY k 10"], b"16", False),
@@ -165,19 +165,6 @@ def test_an_expiry_in_a_transaction_is_applied_on_top():
     deliver()
     settle_all(world)
     assert (stored(leader, "k"), ask(leader, "PTTL", "k") > 0, differences(world)) == (b"5", True, [])
-
-
-def slow_down(world, sender, target, delay_us):
-    """Delay one direction, which loosens one bound of the clocks' difference by as much."""
-    carry = world.carry
-
-    def slowly(source, to, *arguments, **named):
-        if (source, to) == (sender.member, target.member):
-            world.stall([source], [to], delay_us / 1e6)
-        carry(source, to, *arguments, **named)
-
-    world.carry, world.latency_us = slowly, lambda: 100
-    world.run(3)
 
 
 @pytest.mark.parametrize(("old", "commands", "value", "expires"), CASES.values(), ids=CASES)
