@@ -264,6 +264,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _gauge("datastore_budget_used_bytes", "bytes in use of datastore_budget_bytes"),
     _latest("datastore_unresponsive_seconds", "time for which the datastore has served no ping", (Role.ADMIN,)),
     _latest("datastore_in_script", "1 while a long script keeps the datastore from serving", (Role.ADMIN,)),
+    _count("datastore_slow_script_seconds", "seconds in which a slow datastore owed the reply to a script"),
     _count("http_requests", "HTTP requests answered", (Role.ADMIN,)),
     _count("http_refused", "HTTP requests refused as unauthorised or because the node was busy", (Role.ADMIN,)),
     _count("log_lines_dropped", "log lines dropped because the log could not take them", _WORKERS),

@@ -203,6 +203,7 @@ METRICS: Final[Mapping[str, str]] = {
     "datastore_budget_used_bytes": "datastore_budget_used_bytes",
     "datastore_unresponsive_seconds": "datastore_unresponsive_seconds",
     "datastore_in_script": "datastore_in_script",
+    "datastore_slow_script_seconds": "datastore_slow_script_seconds",
     "http_requests": "http_requests",
     "http_refused": "http_refused_requests",
     "log_lines_dropped": "log_lines_dropped",

@@ -1,7 +1,8 @@
 """Pings the local datastore once a second, so that `status` can name one that hangs, also on an idle node.
 
 It also asks the supervisor to restart a managed datastore that is stuck in a script. Such a server ignores SIGTERM, and
-refuses SCRIPT KILL once the script has written.
+refuses SCRIPT KILL once the script has written. It replies BUSY, unless the script hangs inside one call such as
+`string.find`. So a silent datastore also counts as stuck if an io worker has waited for a script since the last ping.
 
 The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
 
@@ -46,6 +47,7 @@ class DatastorePulse:
         self._restart = restart
         self._asked_s: float | None = None  # the time of the first ping that has got no proper reply
         self._is_in_script = self._kills_script = False
+        self._script_seconds = source.slow_script_seconds()  # before the last ping that was answered
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     def close(self) -> None:
@@ -57,7 +59,8 @@ class DatastorePulse:
         waited_s = 0 if self._asked_s is None else time.monotonic() - self._asked_s
         context.port.slab.set_gauge("datastore_unresponsive_seconds", int(waited_s))
         context.port.slab.set_gauge("datastore_in_script", self._is_in_script)
-        is_stuck = self._is_in_script and waited_s * 1000 > STUCK_TIMEOUTS * context.config.timeout
+        has_script = self._is_in_script or self._source.slow_script_seconds() > self._script_seconds
+        is_stuck = has_script and waited_s * 1000 > STUCK_TIMEOUTS * context.config.timeout
         if not (is_stuck and context.datastore is not None and context.datastore.managed):
             return
         rows, own_id = self._source.report().replicas, node_id(self._source.view.topology.local)
@@ -85,13 +88,13 @@ class DatastorePulse:
         with contextlib.closing(writer):
             while True:
                 self._asked_s = self._asked_s or time.monotonic()
-                wanted = self._name()
+                wanted, script_seconds = self._name(), self._source.slow_script_seconds()
                 writer.write(self._context.dialect.naming(wanted) if wanted != name else self._context.dialect.ping)
                 async with asyncio.timeout(RECONNECT_S):
                     reply = await reader.readline()
                 if not reply:
                     raise DatastoreUnreachable("it has closed the connection")
-                self._is_in_script = reply.startswith(BUSY)
+                self._is_in_script, self._script_seconds = reply.startswith(BUSY), script_seconds
                 self._asked_s = self._asked_s if self._is_in_script else None
                 name = name if self._is_in_script else wanted
                 if self._kills_script and self._is_in_script:

@@ -46,6 +46,9 @@ class SlabSource:
     def figures(self) -> NodeMetrics:
         return read_node(self._slab, self._identity)
 
+    def slow_script_seconds(self) -> int:
+        return self._slab.total("datastore_slow_script_seconds")
+
     def uses_datastore(self) -> bool:
         return bool(self._slab.totals().get("server_up"))
 

@@ -167,8 +167,8 @@ class IoWorker(Worker):
         self._watch.on_masters = self._listeners.set_has_master
         self._topology_answer.as_advertised = self._watch.as_advertised
         parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
-        is_redis = self.config.data_store is DataStore.REDIS
-        self._dispatcher = Dispatcher(*parts, self._watch, context.data_dir) if is_redis else MemcacheDispatcher(*parts)
+        is_redis, more = self.config.data_store is DataStore.REDIS, (self._watch, context.data_dir, self.slab.count)
+        self._dispatcher = Dispatcher(*parts, *more) if is_redis else MemcacheDispatcher(*parts)
         self._dispatcher.context.is_moving = lambda: self._moves.is_moving()
         self._dispatcher.context.has_objection = lambda: self._moves.has_objection()
         self._configure(self.config)

@@ -1,5 +1,7 @@
 """Hash fields with deadlines survive a restart of Redis 8, and a full sync between Redis and Valkey."""
 
+import contextlib
+import functools
 import os
 import signal
 import time
@@ -10,7 +12,8 @@ import pytest
 from dynomite_mp.datastore import append_only, managed
 from dynomite_mp.protocol.redis.requests import request
 from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
-from tests.kit.nodes import wait_for
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.rdb_values import servers
 
 
@@ -65,3 +68,37 @@ def test_a_persisted_field_survives_a_restart_after_its_former_deadline(redis_8)
         assert leader.call("INCR", "n") == 1
         stage.cluster.wait_equal()
         assert stored(follower, "HPTTL", "h", "FIELDS", 1, "f") == [-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_expired", [False, True], ids=["before the fields expire", "after they have expired"])
+def test_an_external_redis_gets_its_persisted_fields_back(redis_8, has_expired):
+    stores = {}
+
+    def start_store(node):
+        options = "--dir", str(node.directory), "--appendonly", "yes", "--hz", "1"
+        store = stores[node] = stack.enter_context(BareStore(node.host, 6390, binary=redis_8, options=options))
+        node.conf["servers"] = [f"{store.host}:{store.port}:1"]
+        node.store = functools.partial(Resp, store.host, store.port)
+
+    with (
+        contextlib.ExitStack() as stack,
+        log_stage(prepare=lambda nodes: [*map(start_store, nodes)], **PATIENT) as stage,
+    ):
+        leader, follower, _ = leader_first(stage.cluster)
+        script = "redis.call('HSETEX',KEYS[1],'PX',1500,'FIELDS',1,'f',1) return redis.call('HPERSIST', unpack(ARGV))"
+        assert leader.call("HSET", "two", "other", 1) == 1
+        for key in "one", "two":
+            assert leader.call("EVAL", script, 1, key, key, "FIELDS", 1, "f") == [1]
+        deadline_s = time.time() + 1.6
+        stage.cluster.wait_equal()
+        if has_expired:
+            follower.stop()
+        stores[follower].stop()
+        wait_for(lambda: time.time() > deadline_s, 10, "the former deadline")
+        start_store(follower)
+        if has_expired:
+            wait_for(lambda: b"subexpiry=0" in stored(follower, "INFO", "keyspace"), 30, "the expiry")
+            follower.start()
+        wait_for(lambda: stored(follower, "HPTTL", "one", "FIELDS", 1, "f") == [-1], 30, "the field")
+        stage.cluster.wait_equal()

@@ -6,6 +6,7 @@ import signal
 from collections.abc import Iterator
 
 import hiredis
+import psutil
 import pytest
 
 from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
@@ -194,3 +195,16 @@ def test_a_read_only_script_without_keys_hangs_only_one_datastore() -> None:
         for node in others:
             with node.store() as store:
                 assert store.call("PING") == b"PONG"
+
+
+@pytest.mark.parametrize(("command", "level"), [("EVAL", "DC_QUORUM"), ("EVAL_RO", "DC_ONE")])
+def test_a_datastore_is_restarted_if_its_script_prevents_the_reply_busy(command: str, level: str) -> None:
+    with running_cluster(LAYOUTS["1x3"], replication="log", timeout=2000, peer_silence_ms=1000) as running:
+        running.wait_leading()
+        pids = {node.pid_of("datastore") for node in running.nodes}
+        with running.leader_of(b"k").connect(30) as client:
+            assert client.call("dyno_config:conn_consistency", level) == b"OK"
+            reply = client.call(command, "return string.find(('a'):rep(3000), '.*.*.*.*b')", 1, "k")
+            assert isinstance(reply, hiredis.ReplyError)
+        wait_for(lambda: sum(map(psutil.pid_exists, pids)) == 2, 40, "the end of one datastore")
+        running.wait_leading()

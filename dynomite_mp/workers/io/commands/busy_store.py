@@ -53,6 +53,7 @@ class BusyStore:
         return bool(self._said)
 
     def on_slow(self) -> None:
+        self._running.on_slow()
         if not self._said and (self._look is None or self._look.done()):
             self._look = self._context.spawn(self._ask())
 

@@ -74,6 +74,7 @@ class Dispatcher:
         store: DatastoreAddress | None,
         watch: ServiceWatch,
         data_dir: Path | None = None,
+        count: Callable[[str], None] = lambda _counter: None,
     ) -> None:
         self.context = context = CommandContext(path.command_path, broadcasts, config)
         context.not_current = lambda: [peer.place for peer in watch.outlook.peers if not peer.is_reader]
@@ -94,9 +95,8 @@ class Dispatcher:
         self._outside = Outside(context, self._cluster, self._blocked)
         self._sentinel = Sentinel(context, watch, self._channels, self._blocked, self._cluster.has_client, data_dir)
         self._sentinel_port = SentinelPort(sessions, watch, self._sentinel, self._judge)
-        roles = Roles(watch, self._sentinel)
-        scripts = Scripts(context, self._functions, watch)
-        running = RunningScripts(context, self._functions)
+        roles, scripts = Roles(watch, self._sentinel), Scripts(context, self._functions, watch)
+        running = RunningScripts(context, self._functions, count)
         self._busy = BusyStore(context, path, store, running, self._follow)
         self._monitor_pause = MonitorPause(context, scripts, store, self._follow)
         self._transactions = Transactions(context, sessions, scripts, self._channels, self._reply_to)

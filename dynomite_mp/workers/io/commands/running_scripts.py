@@ -6,6 +6,8 @@ for its reply knows that it is a function.
 Invariant: one of the two KILL commands stops whatever runs, even if scripts and functions are queued behind each other.
 """
 
+import re
+from collections.abc import Callable
 from typing import Final
 
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER, OWN_NODE
@@ -22,6 +24,8 @@ BUSY_WITH_FUNCTION: Final = (
 )
 SCRIPTS: Final = (b"eval", b"eval_ro")
 SEARCHED_BYTES: Final = 1 << 20  # of a transaction of the replication log
+ANY_SCRIPT: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(?i:(?:eval|evalsha|fcall)(?:_ro)?)\r\n")
+WHOLE_VALUE: Final = re.compile(rb"\*\d\r\n\$\d\r\n(?:DUMP|RESTORE)\r\n")
 
 Running = tuple[list[bytes], int]
 """The FCALL (empty for a script), and how many milliseconds it has been unanswered."""
@@ -30,14 +34,28 @@ Running = tuple[list[bytes], int]
 class RunningScripts:
     """Finds the running scripts and functions, for one io worker."""
 
-    def __init__(self, context: CommandContext, functions: Functions) -> None:
+    def __init__(self, context: CommandContext, functions: Functions, count: Callable[[str], None]) -> None:
         self._context = context
         self._functions = functions
+        self._count = count
+        self._counted_s = 0
         context.broadcasts.handlers["running_scripts"] = self._own
         self.handlers: Handlers = {
             "script|kill": lambda session, _: Later(self._kill_script(context.whom_to_ask(session))),
             "function|kill": lambda session, _: Later(self._kill_function(context.whom_to_ask(session))),
         }
+
+    def on_slow(self) -> None:
+        """Count this second if a script may be what blocks the datastore; see admin.datastore_pulse. A script that
+        waits behind the copy of a large value does not count, because a restart would end that copy."""
+        command_path, now_s = self._context.command_path, int(self._context.loop.time())
+        if now_s == self._counted_s:
+            return
+        logged = [one[:SEARCHED_BYTES] for one, _ in command_path.log.unanswered()] if command_path.log else []
+        shared = [] if any(map(WHOLE_VALUE.search, logged)) else [one for one, _, _ in command_path.unanswered()]
+        if any(map(ANY_SCRIPT.search, logged + shared)):
+            self._counted_s = now_s
+            self._count("datastore_slow_script_seconds")
 
     async def refusal(self, said: bytes) -> bytes:
         """Return the datastore's BUSY error, changed if necessary to name the KILL command that works."""
