@@ -7,7 +7,7 @@ from typing import Final
 
 from dynomite_mp.datastore.early_expiry import REMOVED_DEADLINES
 from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
-from dynomite_mp.datastore.redis import elements, late_overwrites, renames
+from dynomite_mp.datastore.redis import elements, late_overwrites, renames, torn_file
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -173,6 +173,8 @@ class RedisStore:
         yield from self._own_clock.open()
         yield from self._fence.close_older_connections()
         stored = yield from self._transactions.first_record(self._can_evict)
+        if stored and self._options.is_external:
+            yield from torn_file.replace_loaded_file(persistence)
         return stored and record_in(stored, self._owns)
 
     def _note_largest(self, reply: bytes) -> None:
