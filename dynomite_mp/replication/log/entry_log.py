@@ -18,6 +18,7 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     KEYS,
     KIND,
+    ORIGIN,
     REPLAY,
     REPLY,
     SEQ_BITS,
@@ -268,8 +269,7 @@ class EntryLog:
     def _rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
         """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""
         merged = [operation for entry in page for operation in entry.operations if _is_merged(operation)]
-        stored = self.changes.get({key for operation in merged for key in _keys_in(operation)}) if merged else {}
-        latest = {key: change.timestamp for key, change in stored.items()}
+        latest = self.changes.get({key for operation in merged for key in _keys_in(operation)}) if merged else {}
         rows: dict[bytes, Change] = {}
         for entry in page:
             has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
@@ -277,11 +277,11 @@ class EntryLog:
             for operation in entry.operations:
                 change, keys = Change(entry.seq, operation[TIMESTAMP]), _keys_in(operation)
                 if merged and _is_merged(operation):
-                    rows |= {key: Change(entry.seq, max(change.timestamp, latest.get(key, 0))) for key in keys}
+                    rows |= {key: _merged_row(entry.seq, operation, latest.get(key, Change(0, 0))) for key in keys}
                 else:
                     rows |= dict.fromkeys(keys, change)
                 if merged:
-                    latest |= {key: rows[key].timestamp for key in keys}
+                    latest |= {key: rows[key] for key in keys}
         return rows
 
     def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
@@ -292,7 +292,7 @@ class EntryLog:
         for entry in page:
             for key in note_marks(entry, self.number_of(entry.seq), marks).difference(rows):
                 rows[key] = stored.get(key, Change(0, 0))
-        rows = {key: Change(row.seq, row.timestamp, marks[key].packed) for key, row in rows.items()}
+        rows = {key: row._replace(marks=marks[key].packed) for key, row in rows.items()}
         if self.changes.span[0] == self.changes.span[1]:
             rows[FLOOR_KEY] = Change(0, 0, Marks(contains=page[0].seen).packed)
         return rows
@@ -319,6 +319,13 @@ def _is_merged(operation: Operation) -> bool:
     if operation[SOURCE] > AT_ONE or operation[REPLY] == BLIND_REPLY:
         return True
     return REPLAY in [write[KIND] for write in operation[WRITES]]
+
+
+def _merged_row(seq: int, operation: Operation, before: Change) -> Change:
+    timestamp = max(operation[TIMESTAMP], before.timestamp)
+    if operation[SOURCE] > AT_ONE or operation[REPLY] != BLIND_REPLY:
+        return Change(seq, timestamp)
+    return Change(seq, timestamp, b"", operation[ORIGIN], before.exact_us)
 
 
 def _keys_in(operation: Operation) -> list[bytes]:

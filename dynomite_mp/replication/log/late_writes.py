@@ -103,8 +103,10 @@ class MissedWrites:
         losing, since = {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}, acknowledged.since
         if self.is_complete(acknowledged):
             return losing
-        changes = self._copy.log.changes.get([*keys, ALL_KEYS]).items()
-        losing |= {key for key, one in changes if one.seq > since and one.timestamp > acknowledged.likely_us}
+        for key, one in self._copy.log.changes.get([*keys, ALL_KEYS]).items():
+            blind = (one.timestamp, one.blind_origin, one.seq, True) if one.blind_origin else None
+            if acknowledged.loses_to(blind) or (one.seq > since and one.exact_us > acknowledged.likely_us):
+                losing.add(key)
         undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
         if undecided and since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
             _set_aside(undecided, env)

@@ -77,6 +77,15 @@ class Change(NamedTuple):
     timestamp: int
     marks: bytes = b""
     """With several datacenters; see replication.datacenters.marks."""
+    blind_origin: int = 0
+    """Its origin if it is a blind overwrite, whose timestamp is only an upper bound."""
+    earlier_us: int = 0
+    """For a blind overwrite: `exact_us` of the write before it."""
+
+    @property
+    def exact_us(self) -> int:
+        """The timestamp of the key's last write that was not blind."""
+        return self.earlier_us if self.blind_origin else self.timestamp
 
 
 class Changes(Protocol):

@@ -48,4 +48,4 @@ class RebasedChanges:
         return self._without_old_marks(self.stored.page(start, count))
 
     def _without_old_marks(self, rows: dict[bytes, Change]) -> dict[bytes, Change]:
-        return rows | {key: Change(row.seq, row.timestamp) for key, row in rows.items() if row.seq < self._rebase}
+        return rows | {key: row._replace(marks=b"") for key, row in rows.items() if row.seq < self._rebase}

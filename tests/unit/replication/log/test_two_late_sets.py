@@ -43,3 +43,37 @@ def test_an_old_set_does_not_undo_a_rename_that_another_late_set_has_followed():
         while not log.index(log.last):
             pass
         log.make_room(log.last + 1, 0)
+
+
+@pytest.mark.parametrize(
+    ("writers", "gap_s", "value"),
+    [
+        ("first late", 0.003, b"late"),
+        ("second late", 0.003, b"late"),
+        ("late second", 0.2, b"second"),
+        ("late leader second", 0.003, b"second"),
+    ],
+)
+def test_the_table_of_changed_keys_orders_sets_like_the_log(writers, gap_s, value):
+    world = started()
+    leader, first, second = leader_first(world)
+    ask(leader, "SET", "k", 5, level="DC_QUORUM")
+    for follower in first, second:
+        slow_down(world, leader, follower, 30_000)
+        slow_down(world, follower, leader, 30_000)
+    for name in writers.split():
+        if name == "late":
+            deliver = delay_overwrites(first)
+        machine = {"leader": leader, "second": second}.get(name, first)
+        send(machine, [b"SET", b"k", name.encode()], "DC_ONE", lambda *_: None)
+        world.run(gap_s)
+    world.run(4)
+    ask(leader, "INCR", "other")
+    world.run(4)
+    log = replica_of(leader).copy.log
+    while not log.index(log.last):
+        pass
+    log.make_room(log.last + 1, 0)
+    deliver()
+    world.run(4)
+    assert stored(leader, "k") == value
