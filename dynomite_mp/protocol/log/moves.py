@@ -73,6 +73,8 @@ class Report(NamedTuple):
     """The Holding of each shard that it leads and serves."""
     clock_us: int = 0
     """With `positions`: the highest clock of its replicas' entries."""
+    flushes: dict[int, int] = {}
+    """With `positions`: the id of the last delayed flush of each of its replicas, by slot."""
 
 
 class Decided(NamedTuple):

@@ -12,6 +12,9 @@ That origin proves nothing in a copy of the files. The original may have used la
 forgotten the origin. So a copy takes a new origin, and sends its old entries only if the leader's log can show which
 of them are merged. If only the leader's table of changed keys reaches back, it sends whole values. Else it drops them.
 
+A cache skips the writes before its last flush, except those of a delayed flush's item. That item travels only in its
+last state, because the leader would carry out an overdue flush that a later entry replaces.
+
 The leader reads every deadline by its own clock. So the time that a memcached item has left counts from that clock.
 """
 
@@ -28,6 +31,8 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
+    KIND,
+    OVERWRITE,
     RESERVED,
     SOURCE,
     TIMESTAMP,
@@ -93,7 +98,9 @@ class HandOver:
             env.host.count("log_incomplete_merges")
             log.warning(DROPS_COPIED, shard.name, self._unsure_through - after)
             after = self._unsure_through
-        after = self._skip_flushed(RemoteShard(env.datacenter, shard).place, after)
+        self._unmerged_after = after
+        self._after = self._read = self._skip_flushed(RemoteShard(env.datacenter, shard).place, after)
+        self._held: dict[bytes, tuple[int, Write]] = {}  # of keys that outlive a flush: when stored, and the last write
         self._pages: Iterator[list[Entry]] | None = None if self._is_following else copy.log.pages(after)
         self._unsent: list[Entry] | None = None  # a page whose job was interrupted
         self._flying_bytes = 0
@@ -105,7 +112,6 @@ class HandOver:
         self._scanned: dict[int, list[bytes]] = {}  # the keys of each page of the scan that is in flight
         self._began_at = copy.log.last
         self._name = shard.name
-        self._after = self._read = after
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.is_founder else None
@@ -152,7 +158,7 @@ class HandOver:
     @property
     def _has_values(self) -> bool:
         is_reading = self._changed_from is not None or self._cursor is not None
-        return is_reading or bool(self._wanted or self._listed or self._refused)
+        return is_reading or bool(self._held or self._wanted or self._listed or self._refused)
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -221,10 +227,13 @@ class HandOver:
         self._unsent = None
         if (page[0].seq if page else self._copy.log.last + 1) > self._read + 1 and not self._has_gap:
             self._note_gap()
-        self._read = page[-1].seq if page else self._read
+        lacks_skipped = self._unmerged_after < min(self._after, self._copy.log.first - 1)
+        if lacks_skipped and self._copy.has_position and not (page or self._has_gap):
+            self._changed_from = b""
+        self._read = max(page[-1].seq if page else 0, self._read)
         for entry in page or ():
             early = [one for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
-            if operations := [self._at_leader(_whole(one)) for one in early]:
+            if operations := [self._at_leader(one) for one in map(_whole, early) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 if entry.seq <= self._unsure_through:
@@ -239,8 +248,30 @@ class HandOver:
         self._pages = self._pages if page else None
         yield from self._copy.datastore.pause()
 
+    def _outlives_flush(self, key: bytes) -> bool:
+        rules = self._copy.datastore.flush_rules
+        return rules is not None and rules.outlives_flush(key)
+
+    def _select(self, seq: int, operation: Operation) -> bool:
+        """Return whether the operation travels with its entry. Hold a value that outlives flushes back."""
+        write = operation[WRITES][0]
+        if len(operation[WRITES]) > 1 or not (write[KEYS] and self._outlives_flush(key := write[KEYS][0])):
+            return seq > self._after
+        is_removal = bool(write[COMMAND]) and self._copy.datastore.conflicts().is_removal(write)
+        if write[KIND] == OVERWRITE:
+            self._held[key] = self._value_time(seq, operation[TIMESTAMP]), write
+        elif key in self._held and is_removal:
+            self._held[key] = self._held[key][0], write
+        return is_removal or key not in self._held
+
     def _send_values(self) -> Job[None]:
         datastore = self._copy.datastore
+        if self._held:
+            key, (timestamp, write) = self._held.popitem()
+            self._written[key] = timestamp
+            self._send_page((self._source, [write], {key: timestamp}))
+            yield from datastore.pause()
+            return
         if self._changed_from is not None and not self._wanted:
             self._want_changed(self._changed_from)
             yield from datastore.pause()
@@ -266,9 +297,7 @@ class HandOver:
             payload = additions(datastore, self._source, writes)
         else:  # a leader of release 0.3.0 does not check which keys it has
             payload = self._source, datastore.if_absent(writes) if is_conditional else writes, timestamps
-        pending = Pending(VALUES, AT_ANY, 0, payload, since=self._fork)
-        self._values.take(pending)
-        self._values.send([pending])
+        pending = self._send_page(payload)
         if is_conditional:
             self._scanned[pending.number] = keys
         if is_wanted:
@@ -277,13 +306,21 @@ class HandOver:
         else:
             del listed[: len(keys)]
 
+    def _send_page(self, payload: tuple[object, ...]) -> Pending:
+        pending = Pending(VALUES, AT_ANY, 0, payload, since=self._fork)
+        self._values.take(pending)
+        self._values.send([pending])
+        return pending
+
     def _want_changed(self, start: bytes) -> None:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)
         self._changed_from = max(rows) + b"\0" if rows else None
-        if self._copy.log.acknowledged_after > self._after and self._may_send_all:  # the table was found damaged
+        is_damaged = self._copy.log.acknowledged_after > self._after
+        if is_damaged and self._has_gap and self._may_send_all:
             self._cursor = 0
         for key, change in rows.items():
-            if change.seq > self._after and not key.startswith(RESERVED):
+            in_gap = self._has_gap and change.seq > self._after and not key.startswith(RESERVED)
+            if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
 

@@ -303,9 +303,9 @@ class Merge:
         """Those of the other side's whole values that win. A value without a timestamp is older than every write."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
-        losing.update(filter(self._was_here.get, timestamps))
         flushed = (key for key, when in timestamps.items() if when < self._flushed_us or key in self._unflushed)
-        losing.update(key for key in flushed if not self._outlives_flush(key))
+        unshared = filter(self._was_here.get, timestamps)
+        losing.update(key for key in (*flushed, *unshared) if not self._outlives_flush(key))
         emptied = (write[KEYS][0] for write in writes if write[DATABASE] in self._emptied)
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]

@@ -250,10 +250,10 @@ class Intake:
             source.sent_ms = source.answered_ms = taken_ms
         source.is_taking = False
 
-    def prepare(self, paused: ClusterMap, homes: dict[int, int]) -> Job[None]:
+    def prepare(self, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
         """Stores the first state of each new log. Raises Interrupted."""
         self.prepared = None
-        records = {shard.name: next_logs.first_record(paused, self._node.dc, shard, homes) for shard in self._shards}
+        records = {one.name: next_logs.first_record(paused, self._node.dc, one, homes, flushes) for one in self._shards}
         if (yield from self._store_records(records)) is None and not self._store.evicts:
             raise Interrupted("its datastore has been flushed")
         for shard in self._shards:

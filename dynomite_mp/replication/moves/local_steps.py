@@ -300,10 +300,11 @@ class LocalSteps:
         self._is_frozen |= not any(replica.has_job for replica in self._replicas)
         homes = next_logs.latest_homes(report.homes for report in reports.values() if report)
         if self._is_frozen and self._is_free and intake.prepared != (cluster_map.version, homes):
-            return self._prepare(intake, cluster_map, homes)
+            flushes = dict(item for one in (*reports.values(), own) if one for item in one.flushes.items())
+            return self._prepare(intake, cluster_map, homes, flushes)
         return None
 
-    def _prepare(self, intake: Intake, cluster_map: ClusterMap, homes: dict[int, int]) -> Job[None]:
+    def _prepare(self, intake: Intake, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
         """A replica's connection that answers afterwards shows that the records are in the datastore that it wrote."""
 
         def check(replica: Replica, unchecked: set[str]) -> Job[None]:
@@ -311,7 +312,7 @@ class LocalSteps:
             unchecked.discard(replica.shard.name)
 
         self._unchecked = {replica.shard.name for replica in self._replicas}
-        yield from intake.prepare(cluster_map, homes)
+        yield from intake.prepare(paused, homes, flushes)
         for replica in self._replicas:
             replica.add_task(check(replica, self._unchecked))
 
@@ -436,6 +437,7 @@ class LocalSteps:
         others = (one for name, one in reports.items() if name != stored.id)
         if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
             fields |= {"positions": self._positions(stored.map, intake), "homes": next_logs.homes_of(replicas)}
+            fields["flushes"] = next_logs.flushes_of(stored.map.participants[stored.id].dc, replicas)
             fields["clock_us"] = next_logs.last_clock(replicas) if fields["positions"] else 0
             if self._is_frozen and not self._unchecked and intake.prepared and intake.prepared[0] == stored.map.version:
                 fields |= {"is_prepared": True, "prepared_homes": intake.prepared[1]}

@@ -114,7 +114,7 @@ class OldWrites:
         for name in self._former:
             yield from self._collect_log(name)
         origin = _origin_of(self._host.nonce())
-        keys = [key for key, timestamp in self._whole.items() if timestamp >= self._flushed_us]
+        keys = [key for key, timestamp in self._whole.items() if self._survives(key, timestamp)]
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
             now_ms = reading_time_ms(self._host, self._store)
             writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, now_ms)
@@ -164,6 +164,11 @@ class OldWrites:
             flush = origin, 1, timestamp, None, [rules.flush_except(())], AT_QUORUM
             self._file.append([pack((origin, 1, [flush], {}))])
 
+    def _survives(self, key: bytes, timestamp: int) -> bool:
+        """Whether a write at that time counts after the flushes in the file."""
+        rules = self._store.flush_rules
+        return rules is None or timestamp >= self._flushed_us or rules.outlives_flush(key)
+
     def _add(self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int]) -> None:
         found = []
         for own, request, timestamp, reply, writes, source in operations:
@@ -171,9 +176,8 @@ class OldWrites:
                 continue
             if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
                 self._add_flush(timestamp)
-            if timestamp < self._flushed_us:
-                continue
             parts = [one for whole in writes if whole[KIND] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
+            parts = [one for one in parts if self._survives(one[KEYS][0], timestamp)]
             for kind, _, (key, *_), *_ in parts:
                 if kind == RELOAD or key in self._whole:
                     self._whole[key] = max(timestamp, self._whole.get(key, 0))

@@ -77,6 +77,15 @@ def homes_of(replicas: Iterable[Replica]) -> dict[int, int]:
     return latest_homes(moves_in(replica.copy.origins) for replica in replicas)
 
 
+def _flush_slot(datacenter: str, shard: Shard) -> int:
+    return slot(Slot.FLUSH, RemoteShard(datacenter, shard).place, 2)
+
+
+def flushes_of(datacenter: str, replicas: Iterable[Replica]) -> dict[int, int]:
+    found = ((_flush_slot(datacenter, replica.shard), replica.copy.origins) for replica in replicas)
+    return {name: origins[name] for name, origins in found if name in origins}
+
+
 def _log_id(cluster_map: ClusterMap) -> int:
     return 1 << 40 | zlib.crc32(b"%d/%d" % (cluster_map.cluster, cluster_map.next_generation))
 
@@ -86,7 +95,10 @@ def empty_record(cluster_map: ClusterMap) -> bytes:
     return Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}, Remains.PART).stored()
 
 
-def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int]) -> bytes:
+def first_record(
+    cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int], flushes: dict[int, int]
+) -> bytes:
+    """A shard has run a delayed flush if all former shards of its keys have."""
     term, log_id = cluster_map.version, _log_id(cluster_map)
     origins = {
         origin_of(RemoteShard(name, other).place, log_id, {}): term << SEQ_BITS | 1
@@ -96,6 +108,9 @@ def first_record(cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: 
     }
     place = RemoteShard(datacenter, shard).place
     origins |= {HOME | place << LOG_BITS | rule: move for rule, move in sorted(homes.items())}
+    former = (one for one in cluster_map.layout.shards.get(datacenter, ()) if overlaps(shard, one))
+    if flush_id := min((flushes.get(_flush_slot(datacenter, one), 0) for one in former), default=0):
+        origins[_flush_slot(datacenter, shard)] = flush_id
     return Record(FORMAT, log_id, term, 1, 1, (), Contents.EXACT, {}, origins).stored()
 
 

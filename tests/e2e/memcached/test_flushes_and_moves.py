@@ -5,11 +5,13 @@ import signal
 
 import pytest
 
+from dynomite_mp.datastore.memcached.delayed_flush import KEY_IN_LINE, READ
 from tests.kit import damage
 from tests.kit.cluster import Cluster
 from tests.kit.faults import signal_all
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.nodes import wait_for
+from tests.kit.scenarios.memcached_commands import store_of
 from tests.kit.scenarios.moves import PATIENT, begin, change, order, start_waiting, started, wait_stable
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
@@ -75,3 +77,24 @@ def test_a_datacenter_that_is_restored_from_before_a_change_keeps_its_flush(node
         assert found(new, *keys) == {b"after", b"new"}
         wait_stable(restored)
         wait_for(lambda: found(restored, *keys) == {b"after", b"new"}, 60)
+
+
+def delayed_flush(node):
+    with store_of(node) as datastore:
+        return datastore.call(READ.strip()).split(b"\r\n")[1]
+
+
+def test_the_next_generation_does_not_repeat_a_delayed_flush(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, data_store="memcache")
+    with Text(first.host) as client:
+        assert client.call(b"flush_all 4") == b"OK\r\n"
+    item = wait_for(lambda: delayed_flush(first), 30, "the item of the flush")
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    wait_for(lambda: not any(map(delayed_flush, (first, second))), 30, "the end of the flush")
+    add(first, b"new")
+    for node in (first, second):  # as if the pause had begun before the removal
+        with store_of(node) as datastore:
+            assert datastore.call(b"ms %b %d b\r\n%b" % (KEY_IN_LINE, len(item), item)) == b"HD\r\n"
+    change(first, add=[new])
+    wait_for(lambda: not delayed_flush(second), 30, "the removal")
+    assert found(second, b"new")

@@ -310,3 +310,45 @@ def test_a_node_finishes_a_merged_flush_after_a_crash():
             wait_for(lambda: len(datastore.get(sample)) < len(sample), 30, "the first deletions", poll_s=0.001)
             os.kill(worker, signal.SIGKILL)
         wait_held(cluster.nodes, {}, *sample)
+
+
+@pytest.mark.parametrize("overflows", [False, True])
+def test_a_finished_flush_of_the_minority_has_replaced_an_earlier_delayed_flush(overflows):
+    with started(LAYOUTS["1x3"], **{"hint_log_bytes_max": 1 << 20} if overflows else {}) as cluster:
+        cluster.wait_leading()
+        first, *others = cluster.nodes
+        with Text(first.host) as here, Text(others[0].host) as there:
+            add(here, b"old")
+            wait_held(cluster.nodes, {b"old": b"1"})
+            set_links("down", [first], others)
+            wait_for(lambda: "isolated" in roles(first), 30, "an isolated leader")
+            assert there.call(b"flush_all 9000") == b"OK\r\n"
+            assert here.call(b"flush_all 4") == b"OK\r\n"
+            if overflows:
+                overflow(first, here)
+            wait_for(lambda: not (held(first, b"old") or has_delayed_flush(first)), 30, "the end of the flush")
+            add(here, b"a")
+            add(there, b"b")
+        set_links("up", [first], others)
+        wait_held(cluster.nodes, {b"a": b"1", b"b": b"1"}, b"old")
+        assert not any(map(has_delayed_flush, cluster.nodes))
+
+
+def test_a_hand_over_does_not_run_a_delayed_flush_that_was_replaced():
+    with started(LAYOUTS["1x3"]) as cluster:
+        cluster.wait_leading()
+        first, *others = cluster.nodes
+        with Text(first.host) as here, Text(others[0].host) as there:
+            set_links("down", [first], others)
+            wait_for(lambda: "isolated" in roles(first), 30, "an isolated leader")
+            assert here.call(b"flush_all 6") == b"OK\r\n"
+            deadline_s, numbers = time.monotonic() + 6, itertools.count()
+            while time.monotonic() < deadline_s - 2:  # these writes make the hand-over last for several ticks
+                here.call(b"".join(b"add %d 0 0 1 noreply\r\n1\r\n" % next(numbers) for _ in range(500)) + b"gets a")
+            assert here.call(b"flush_all 9000") == b"OK\r\n"
+            wait_for(lambda: time.monotonic() > deadline_s, 30, "the deadline")
+            add(here, b"a")
+            add(there, b"b")
+        set_links("up", [first], others)
+        wait_held(cluster.nodes, {b"a": b"1", b"b": b"1"})
+        wait_for(lambda: all(map(has_delayed_flush, cluster.nodes)), 30, "the replacement")

@@ -225,7 +225,7 @@ class MemcacheDispatcher:
         return AT_MAJORITY if session is None and level == AT_EVERY_DATACENTER else level
 
     async def _cancel_delayed_flush(self, session: Session) -> bytes:
-        """This follows the flush, because a hand-over skips the writes before a flush."""
+        """This follows the flush, so a refused flush_all cancels nothing."""
         reply = await self.context.send(session, request(b"mc:delete", KEY))
         return reply if is_error(reply) else OK
 
