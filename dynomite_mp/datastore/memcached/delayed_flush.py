@@ -37,7 +37,7 @@ class DelayedFlush(NamedTuple):
     number: int
     """It identifies the flush, so that a node carries it out once."""
     datacenter: bytes
-    """The datacenter that carries it out for all."""
+    """The datacenter that carries it out for all. If it has been removed, the first one by name does."""
 
     def request(self) -> bytes:
         return put(KEY, Item(b"%d %d %b" % self, 0, 0))

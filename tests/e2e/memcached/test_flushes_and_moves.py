@@ -98,3 +98,24 @@ def test_the_next_generation_does_not_repeat_a_delayed_flush(nodes):
     change(first, add=[new])
     wait_for(lambda: not delayed_flush(second), 30, "the removal")
     assert found(second, b"new")
+
+
+def test_a_delayed_flush_outlasts_the_datacenter_of_its_client(nodes):
+    first, second = started(nodes, TWO, data_store="memcache")
+    add(first, b"old")
+    with Text(first.host) as client:
+        assert client.call(b"flush_all 8") == b"OK\r\n"
+    change(second, remove=[first])
+    wait_for(lambda: not found(second, b"old"), 30, "the flush")
+
+
+def test_a_delayed_flush_of_a_single_node_reaches_a_new_node(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, data_store="memcache")
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    keys = [b"%d" % number**9 for number in range(30)]
+    for key in keys:
+        add(first, key)
+    with Text(first.host) as client:
+        assert client.call(b"flush_all 10") == b"OK\r\n"
+    change(first, add=[new])
+    wait_for(lambda: not found(new, *keys), 30, "the flush")

@@ -26,6 +26,7 @@ from dynomite_mp.datastore.memcached.delayed_flush import (
     RELATIVE_MOST_MS,
     DelayedFlush,
     DelayedFlushItem,
+    with_deadline,
 )
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
@@ -165,7 +166,7 @@ class MemcacheDispatcher:
         if context.has_objection():
             return error_line("other_placement")
         if context.is_alone:
-            return await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
+            return await self._flush_alone(session, delay_s)
         if context.command_path.is_logged and not delay_s:
             number = secrets.randbits(63)
             await drain_outboxes(context)  # a leader drops an earlier set that arrives after the flush
@@ -187,6 +188,19 @@ class MemcacheDispatcher:
         if said.count(OK) == context.answering(whom) or is_by_key:
             return OK
         return error_line("not_everywhere")
+
+    async def _flush_alone(self, session: Session, delay_s: int) -> bytes:
+        """memcached counts the delay, and its flush deletes the item. The item is for nodes that join before that."""
+        context, flush, now_ms = self.context, self._new_flush(delay_s), time.time_ns() // 10**6
+        if is_pending := 0 < flush.deadline_ms <= RELATIVE_MOST_MS or flush.deadline_ms > now_ms:
+            await context.send(session, with_deadline(flush.request(), now_ms))
+        reply = await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
+        if delay_s and not (is_pending and reply == OK):
+            await self._cancel_delayed_flush(session)
+        return reply
+
+    def _new_flush(self, delay_s: int) -> DelayedFlush:
+        return DelayedFlush(max(delay_s, 0) * 1000, secrets.randbits(63), self.context.config.datacenter.encode())
 
     async def _prepare_flush(self, session: Session | None, number: int) -> bytes:
         """Flush the remote leaders of release 0.3.0.
@@ -225,13 +239,12 @@ class MemcacheDispatcher:
         return AT_MAJORITY if session is None and level == AT_EVERY_DATACENTER else level
 
     async def _cancel_delayed_flush(self, session: Session) -> bytes:
-        """This follows the flush, so a refused flush_all cancels nothing."""
         reply = await self.context.send(session, request(b"mc:delete", KEY))
         return reply if is_error(reply) else OK
 
     async def _delay_flush(self, session: Session, delay_s: int) -> bytes:
         context = self.context
-        flush = DelayedFlush(max(delay_s, 0) * 1000, secrets.randbits(63), context.config.datacenter.encode())
+        flush = self._new_flush(delay_s)
         if not (reply := await context.send(session, flush.request())).startswith(b"HD"):
             return reply
         if not WATCHED_MS <= flush.deadline_ms <= RELATIVE_MOST_MS:  # it may be due before the next tick
@@ -269,7 +282,9 @@ class MemcacheDispatcher:
         item = self._delayed_item(only_led=True)
         if item is None or (flush := item.flush) is None or flush == self._due:
             return
-        if flush.datacenter == self.context.config.datacenter.encode() and item.left_ms < WATCHED_MS:
+        datacenters = {node.dc.encode() for node in (*self.context.near, *self.context.remote)}
+        responsible = flush.datacenter if flush.datacenter in datacenters else min(datacenters, default=b"")
+        if responsible == self.context.config.datacenter.encode() and item.left_ms < WATCHED_MS:
             self._due = flush
             self.context.spawn(self._flush_when_due(flush, item.left_ms))
 
