@@ -14,21 +14,29 @@ from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.datastore.interface import ALL_KEYS as ALL_KEYS
+from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
+    COMMAND,
+    EXPECT,
     KEYS,
     KIND,
     ORIGIN,
+    OVERWRITE,
+    PUBLISHED,
+    RELOAD,
     REPLAY,
     REPLY,
     SEQ_BITS,
     SOURCE,
     START,
     TIMESTAMP,
+    WANTED,
     WRITES,
     Entry,
     Operation,
     Position,
+    Write,
     entry_of,
 )
 from dynomite_mp.protocol.log.messages import Role, role_of
@@ -36,7 +44,7 @@ from dynomite_mp.protocol.log.slices import Writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
-from dynomite_mp.replication.log.ports import Change, Disk
+from dynomite_mp.replication.log.ports import Change, Changes, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
 
 log = logging.getLogger("dynomite_mp.io")
@@ -50,6 +58,16 @@ TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
+KEEP_THE_VALUE: Final = frozenset({EXPECT, PUBLISHED, WANTED})
+FLUSH_KEY: Final = ALL_KEYS + b"%d"
+"""Its row has the last flush or swap of that database."""
+UNKNOWN_KEY: Final = ALL_KEYS + b"?"
+"""Its row has the last script whose keys are unknown."""
+
+
+def rows_about(key: bytes, database: int) -> tuple[bytes, ...]:
+    """Return the rows in the table of changed keys that can show a write of that key."""
+    return key, FLUSH_KEY % database, UNKNOWN_KEY
 
 
 def may_write_any_key(entry: Entry) -> bool:
@@ -77,13 +95,65 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
     return seq if len(terms) < TERMS_KEPT else 0  # an older term may have used that number again
 
 
+class ChangeTable(RebasedChanges):
+    """A row's timestamp is that of the key's last write. A read or an eviction neither raises nor lowers it.
+
+    A log that is only read needs no `datastore`.
+    """
+
+    def __init__(self, stored: Changes, datastore: Datastore | None) -> None:
+        super().__init__(stored)
+        self._datastore = datastore
+
+    def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
+        """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""
+        steps = [step for entry in page for step in self._steps(entry)]
+        stored = self.get({key for _, one, keys in steps if one is None or _is_merged(one) for key in keys})
+        rows: dict[bytes, Change] = {}
+        for seq, operation, keys in steps:
+            if operation is not None and not _is_merged(operation):
+                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP]))
+                continue
+            for key in keys:
+                before = rows.get(key) or stored.get(key) or Change(0, 0)
+                rows[key] = _merged_row(seq, operation, before) if operation else before._replace(seq=seq)
+        return rows
+
+    def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
+        """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""
+        has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
+        others = {ALL_KEYS} if has_note else set(entry.absent)
+        for operation in entry.operations:
+            keys: list[bytes] = []
+            for write in operation[WRITES]:
+                if write[KIND] in KEEP_THE_VALUE:
+                    others.update(write[KEYS] or (ALL_KEYS,))
+                else:
+                    keys += self._written_by(write)
+            others.difference_update(keys)
+            yield entry.seq, operation, keys
+        if others:
+            yield entry.seq, None, sorted(others)
+
+    def _written_by(self, write: Write) -> Sequence[bytes]:
+        keys = write[KEYS]
+        if len(keys) == 1 or (keys and write[KIND] == OVERWRITE):
+            return keys
+        assert self._datastore is not None
+        if keys:
+            return [key for part in self._datastore.by_key(write) for key in part[KEYS]]
+        if write[COMMAND]:
+            return [ALL_KEYS, *[FLUSH_KEY % database for database in self._datastore.emptied_by(write)]]
+        return [ALL_KEYS, UNKNOWN_KEY] if write[KIND] == RELOAD else [ALL_KEYS]
+
+
 class EntryLog:
     """`was_damaged`: at the start, the files did not have all that had been written to them."""
 
-    def __init__(self, disk: Disk) -> None:
+    def __init__(self, disk: Disk, datastore: Datastore | None = None) -> None:
         self._disk = disk
         self._records = disk.records("entries")
-        self.changes = RebasedChanges(disk.changes())
+        self.changes = ChangeTable(disk.changes(), datastore)
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
         self._first_with_room = 0
         self._table_bytes = UNLIMITED
@@ -254,7 +324,7 @@ class EntryLog:
             log.error("the table of changed keys exceeds hint_log_bytes_max, and starts anew")
             changes.reset(changes.span[1])
         if changes.span[1] < until and (page := [entry_of(one) for one in self.read(changes.span[1] + 1)]):
-            span, rows = changes.span, self._rows_of(page)
+            span, rows = changes.span, changes.rows_of(page)
             rows = self._with_marks(page, rows) if page[-1].clock else rows
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
@@ -265,24 +335,6 @@ class EntryLog:
         if self.first <= self.last and self.changes.span[1] + 1 < (first := self._records.first_within(most_bytes)):
             self._records.trim(first, 0, UNLIMITED)
         return self.index(self.last)
-
-    def _rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
-        """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""
-        merged = [operation for entry in page for operation in entry.operations if _is_merged(operation)]
-        latest = self.changes.get({key for operation in merged for key in _keys_in(operation)}) if merged else {}
-        rows: dict[bytes, Change] = {}
-        for entry in page:
-            has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
-            rows |= dict.fromkeys([ALL_KEYS] if has_note else entry.absent, Change(entry.seq, 0))
-            for operation in entry.operations:
-                change, keys = Change(entry.seq, operation[TIMESTAMP]), _keys_in(operation)
-                if merged and _is_merged(operation):
-                    rows |= {key: _merged_row(entry.seq, operation, latest.get(key, Change(0, 0))) for key in keys}
-                else:
-                    rows |= dict.fromkeys(keys, change)
-                if merged:
-                    latest |= {key: rows[key] for key in keys}
-        return rows
 
     def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
         """Only with several datacenters do entries have clocks."""
@@ -326,10 +378,6 @@ def _merged_row(seq: int, operation: Operation, before: Change) -> Change:
     if operation[SOURCE] > AT_ONE or operation[REPLY] != BLIND_REPLY:
         return Change(seq, timestamp)
     return Change(seq, timestamp, b"", operation[ORIGIN], before.exact_us)
-
-
-def _keys_in(operation: Operation) -> list[bytes]:
-    return [key for write in operation[WRITES] for key in write[KEYS] or (ALL_KEYS,)]
 
 
 def _ends(terms: Sequence[tuple[int, int]], last: int) -> dict[int, int]:

@@ -40,7 +40,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 
@@ -274,7 +274,7 @@ class Merge:
             replays.setdefault(write[KEYS], []).append(write)
         for write in (part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole)):
             keys = write[KEYS]
-            if write[KIND] == OVERWRITE and keys and self._is_outdated(keys[0], operation[TIMESTAMP]):
+            if write[KIND] == OVERWRITE and keys and self._is_outdated(write, operation[TIMESTAMP]):
                 continue
             is_late = write[KIND] == OVERWRITE and keys in replays
             deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
@@ -302,7 +302,8 @@ class Merge:
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
         """Those of the other side's whole values that win. A value without a timestamp is older than every write."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
-        losing.update(key for key, timestamp in timestamps.items() if self._is_outdated(key, timestamp))
+        values = {write[KEYS][0]: write for write in writes}
+        losing.update(key for key, write in values.items() if self._is_outdated(write, timestamps[key]))
         flushed = (key for key, when in timestamps.items() if when < self._flushed_us or key in self._unflushed)
         unshared = filter(self._was_here.get, timestamps)
         losing.update(key for key in (*flushed, *unshared) if not self._outlives_flush(key))
@@ -310,13 +311,13 @@ class Merge:
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]
 
-    def _is_outdated(self, key: bytes, timestamp: int) -> bool:
+    def _is_outdated(self, write: Write, timestamp: int) -> bool:
         """Whether the leader's side may have written the key later, in an entry that its log does not have. A write
         without a majority gives way if that is not known."""
         if self.is_complete:
             return False
-        log = self._copy.log
-        keys = [key] if self._outlives_flush(key) else [key, ALL_KEYS]
+        log, key = self._copy.log, write[KEYS][0]
+        keys = (key,) if self._outlives_flush(key) else rows_about(key, write[DATABASE])
         changes = log.changes.get(keys).values()  # first, because damage to the table shortens its span
         if log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
             return True

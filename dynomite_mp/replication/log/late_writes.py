@@ -16,10 +16,10 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Attempts
-from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, TIMESTAMP, Operation, Write, entry_of
+from dynomite_mp.protocol.log.entries import DATABASE, KEYS, KIND, OVERWRITE, TIMESTAMP, Operation, Write, entry_of
 from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key, rows_about
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
@@ -103,15 +103,17 @@ class MissedWrites:
         losing, since = {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}, acknowledged.since
         if self.is_complete(acknowledged):
             return losing
-        for key, one in self._copy.log.changes.get([*keys, ALL_KEYS]).items():
+        rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in writes}
+        for key, one in self._copy.log.changes.get(set(chain.from_iterable(rows.values()))).items():
             blind = (one.timestamp, one.blind_origin, one.seq, True) if one.blind_origin else None
             if acknowledged.loses_to(blind) or (one.seq > since and one.exact_us > acknowledged.likely_us):
                 losing.add(key)
-        undecided = [] if ALL_KEYS in losing else [write for write in writes if write[KEYS][0] not in losing]
+        losing = {key for key in keys if not losing.isdisjoint(rows[key])}
+        undecided = [write for write in writes if write[KEYS][0] not in losing]
         if undecided and since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
             _set_aside(undecided, env)
             return set(keys)
-        return losing if undecided else set(keys)
+        return losing
 
     def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
         return chain.from_iterable(self._transactions.get(key, ()) for key in (*keys, ALL_KEYS))

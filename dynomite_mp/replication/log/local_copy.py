@@ -62,7 +62,7 @@ Dirty = dict[bytes, int]
 class LocalCopy:
     def __init__(self, name: str, datastore: Datastore, disk: Disk, origins_most: int, has_crashed: bool) -> None:
         self.name, self.datastore = name, datastore
-        self.log = EntryLog(disk)
+        self.log = EntryLog(disk, datastore)
         self._disk = disk
         self._later_logs = LaterLogs(name, datastore)
         self.scratch = disk.scratch

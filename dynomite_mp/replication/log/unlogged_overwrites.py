@@ -13,11 +13,11 @@ Invariant: a leader confirms an overwrite only if it is committed or would be ha
 from collections.abc import Collection
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import CANCELLED, KEYS, KIND, RESTATE, WRITES, Write, entry_of
+from dynomite_mp.protocol.log.entries import CANCELLED, DATABASE, KEYS, KIND, RESTATE, WRITES, Write, entry_of
 from dynomite_mp.protocol.log.messages import BLIND, Role, role_of
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.entry_log import rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import Acknowledgement
 
@@ -58,10 +58,11 @@ class UnloggedOverwrites:
 
     def _not_overtaken(self, request: Request) -> list[Write]:
         """The dropped entries may have had this request, and a hand-over must not undo the writes behind it."""
-        changes = self._copy.log.changes.get([ALL_KEYS, *(write[KEYS][0] for write in request.payload)])
+        rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in request.payload}
+        changes = self._copy.log.changes.get({row for own in rows.values() for row in own})
         likely_us = Acknowledgement(0, request.since, request.timestamp, request.protocol).likely_us
         later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= likely_us}
-        return [write for write in request.payload if later.isdisjoint((ALL_KEYS, write[KEYS][0]))]
+        return [write for write in request.payload if later.isdisjoint(rows[write[KEYS][0]])]
 
     def _only_restated(self, origin: int, since: int) -> Job[range]:
         """Only the first entry of an epoch claims requests that the log lacks."""

@@ -1,0 +1,72 @@
+"""In the table of changed keys, an outbox's SET loses to the later writes of its own key, and to nothing else."""
+
+import pytest
+
+from dynomite_mp.protocol.log.entries import AT_ONE, EXPECT, MODIFY, OVERWRITE, PUBLISHED, RELOAD, Entry
+from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.history import Merge
+from dynomite_mp.replication.log.late_writes import MissedWrites
+from dynomite_mp.replication.log.overwrites import Acknowledgement
+from tests.sim.log.runs import Transaction, ask, started
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
+
+SET = OVERWRITE, 0, (b"k",), request(b"SET", b"k", b"1"), b"", 0
+OTHER = OVERWRITE, 0, (b"o",), request(b"DEL", b"o"), b"", 0
+EVICTION = None
+
+
+def flush(name, database):
+    return MODIFY, database, (), request(name), b"", 0
+
+
+def overflow(log):
+    while not log.index(log.last):
+        pass
+    log.make_room(log.last + 1, 0)
+
+
+def test_a_copy_replaces_the_set_of_its_target_and_not_that_of_its_source():
+    world = started()
+    leader, follower, _ = leader_first(world)
+    ask(leader, "SET", "k", "old", level="DC_QUORUM")
+    deliver = delay_overwrites(follower)
+    for key in "kt":
+        ask(follower, "SET", key, "late")
+    world.run(0.1)
+    ask(leader, Transaction([(b"COPY", b"k", b"t", b"REPLACE")]))
+    for _ in range(2):
+        world.run(4)
+        ask(leader, "INCR", "other")
+    overflow(replica_of(leader).copy.log)
+    deliver()
+    world.run(4)
+    assert (stored(leader, "k"), stored(leader, "t")) == (b"late", b"old")
+
+
+@pytest.mark.parametrize("is_one_page", [True, False])
+@pytest.mark.parametrize(
+    ("later", "loses"),
+    [
+        ([flush(b"FLUSHDB", 2)], False),
+        ([flush(b"FLUSHDB", 0), flush(b"FLUSHDB", 2)], True),
+        ([flush(b"FLUSHALL", 2)], True),
+        ([(RELOAD, 2, (), b"", b"", 0)], True),
+        ([(EXPECT, 0, (b"k",), request(b"PFCOUNT", b"k"), b"", 0)], False),
+        ([(PUBLISHED, 0, (b"k",), b"", b"", 0)], False),
+        ([EVICTION], False),
+        ([SET, EVICTION], True),
+    ],
+)
+def test_only_a_write_of_the_key_counts(later, loses, is_one_page):
+    copy = replica_of(leader_first(started())[0]).copy
+    log, since = copy.log, copy.log.last
+    for write in [*later, OTHER]:  # the last entry stays in the log
+        operation = 7, log.last, 900, b"+OK\r\n", [write] if write else [], AT_ONE
+        entry = Entry(log.term, log.last + 1, 0, [operation], absent=[] if write else [b"k"])
+        log.append([entry], [pack(entry)])
+        assert is_one_page or log.index(log.last)
+    overflow(log)
+    assert bool(MissedWrites(copy, since, [b"k"], 0).outdated([SET], Acknowledgement(8, since, 100, 0), None)) == loses
+    hand_over = Merge(copy, copy.scratch(), 1 << 20, 8, since, 100)
+    assert hand_over.winning([SET], {b"k": 100}) == ([] if loses else [SET])
