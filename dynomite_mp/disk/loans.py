@@ -136,10 +136,14 @@ class Loans:
 
     def add(self, job: Job) -> None:
         for name in job.names:
-            row = self._use(name, is_needed=not job.has_fast_path)
-            if job.may_be_unlogged:
-                self._changed[row] = None
+            self._use(name, is_needed=not job.has_fast_path)
+        if job.may_be_unlogged:
+            self.mark_changed(job.names)
         self._jobs.append(job)
+
+    def mark_changed(self, names: Iterable[Name]) -> None:
+        """Have these keys written back, if they are checked out, even if the helper Valkey logs no change."""
+        self._changed |= {row: None for name in names if (row := self._records.row(*name)) in self._lent}
 
     def _use(self, name: Name, *, is_needed: bool = True) -> bytes:
         """Make this key the most recently used one, and return its row. The next `_lend` loads it if necessary."""

@@ -41,7 +41,7 @@ BULK_MOST: Final = 512 << 20  # proto-max-bulk-len, which is also the limit of A
 MODULE: Final = Path(__file__).with_name("workbench_module" + sysconfig.get_config_var("EXT_SUFFIX"))
 REPORTED: Final = (
     "keys", "scan", "randomkey", "dbsize", "move", "copy", "sort", "sort_ro",
-    "flushdb", "flushall", "swapdb", "migrate", "msetex",
+    "flushdb", "flushall", "swapdb", "migrate", "msetex", "xclaim", "xautoclaim", "xreadgroup",
 )  # fmt: skip
 """Commands that reach more keys than the server names to a module. The module reports each one that a script calls."""
 # With `appendfsync always` the server exits when it cannot write its log. With any other policy it still replies.

@@ -42,6 +42,23 @@ def unload(store):
     assert store.figure("disk_lent_keys") == "0"
 
 
+@pytest.mark.parametrize("declared", [(0,), (1, "s")])
+@pytest.mark.parametrize(
+    "command", ["XREADGROUP GROUP g old STREAMS s 0", "XAUTOCLAIM s g new 999999 0", "XCLAIM s g new 999999 1-1"]
+)
+def test_a_stream_keeps_the_unlogged_changes_of_a_script(store, command, declared):
+    def state():
+        return store.call("XINFO", "GROUPS", "s"), store.call("XPENDING", "s", "g", "-", "+", 1)[0][3]
+
+    for line in ("XADD s 1-1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g old STREAMS s >"):
+        store.call(*line.split())
+    unload(store)
+    assert isinstance(store.call("EVAL", "return redis.call(unpack(ARGV))", *declared, *command.split()), list)
+    before = state()
+    unload(store)
+    assert state() == before
+
+
 def test_undeclared_keys_are_read_and_written_once_and_survive_a_kill(store):
     script = """
         local id = redis.call('incr', 'id')
