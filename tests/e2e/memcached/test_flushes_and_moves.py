@@ -119,3 +119,15 @@ def test_a_delayed_flush_of_a_single_node_reaches_a_new_node(nodes):
         assert client.call(b"flush_all 10") == b"OK\r\n"
     change(first, add=[new])
     wait_for(lambda: not found(new, *keys), 30, "the flush")
+
+
+def test_a_single_node_keeps_the_item_of_a_delayed_flush_in_use(nodes):
+    def reads():
+        return int(datastore.call(b"stats").partition(b"STAT cmd_get ")[2].split()[0])
+
+    (node,) = started(nodes, {"dc1": {"r1": 1}}, data_store="memcache")
+    with Text(node.host) as client, store_of(node) as datastore:
+        assert client.call(b"flush_all 3600") == b"OK\r\n"
+        assert datastore.call(b"mg %b b h u" % KEY_IN_LINE) == b"HD h1\r\n"
+        before = reads()
+        wait_for(lambda: reads() > before, 30, "the next read")

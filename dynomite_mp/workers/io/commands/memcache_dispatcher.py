@@ -78,6 +78,7 @@ class MemcacheDispatcher:
         self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
         self._flushed: dict[int, set[str]] = {}  # for each flush, the shards that have carried it out
         self._due: DelayedFlush | None = None  # the last one for which a task was started, until that ends
+        self._unlogged: DelayedFlush | None = None  # one that was stored without a log, while its item exists
         self._service: LogService | None = None
         self._log_path, self._answers = path.log, path.answers
         broadcasts.handlers |= {
@@ -121,6 +122,8 @@ class MemcacheDispatcher:
 
     def tick(self) -> None:
         self._watch_delayed_flush()
+        if self._unlogged and self.context.is_alone:
+            self.context.spawn(self._keep_unlogged(self._unlogged))
         for kept in (self._flushes, self._serials, self._flushed):
             for number in list(kept)[:-FLUSHES_KEPT]:
                 del kept[number]
@@ -197,7 +200,19 @@ class MemcacheDispatcher:
         reply = await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if delay_s and not (is_pending and reply == OK):
             await self._cancel_delayed_flush(session)
+        elif delay_s:
+            self._unlogged = flush
+            await self._keep_unlogged(flush)
         return reply
+
+    async def _keep_unlogged(self, flush: DelayedFlush) -> None:
+        """Mark the item as recently used, which takes two reads.
+
+        A missing item is not stored again, because memcached's own flush may have deleted it.
+        """
+        for _ in range(2):
+            if (await self.context.send(None, flush.check())).startswith(b"EN") and self._unlogged == flush:
+                self._unlogged = None
 
     def _new_flush(self, delay_s: int) -> DelayedFlush:
         return DelayedFlush(max(delay_s, 0) * 1000, secrets.randbits(63), self.context.config.datacenter.encode())
