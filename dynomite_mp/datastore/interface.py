@@ -287,6 +287,12 @@ class Datastore(Protocol):
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""
 
+    def changes_nothing(self, write: Write, deadline: int | None) -> bool:
+        """Whether a MODIFY is known to have left its key as it was.
+
+        `deadline` is the key's before the write: NEW_KEY if the key was missing, and None if that is not known.
+        """
+
     def discards_value(self, write: Write, now_ms: int) -> bool:
         """Whether it deletes or replaces its key's value without being an OVERWRITE, as SET with KEEPTTL does."""
 

@@ -103,6 +103,9 @@ class MemcacheStore:
     def copies_key(self, write: Write) -> bool:
         return False
 
+    def changes_nothing(self, write: Write, deadline: int | None) -> bool:
+        return False
+
     def discards_value(self, write: Write, now_ms: int) -> bool:
         return self._keyspace.is_whole(write) and not is_miss(write) and write[KIND] != CREATE
 

@@ -12,7 +12,20 @@ from typing import Final
 from dynomite_mp.datastore.interface import Conflicts
 from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER, name_of
 from dynomite_mp.datastore.redis.steps import split_name
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, DEADLINE, KIND, MODIFY, OVERWRITE, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    DEADLINE,
+    EXPECTED,
+    KIND,
+    MODIFY,
+    NEW_KEY,
+    NO_DEADLINE,
+    OVERWRITE,
+    RELOAD,
+    REPLAY,
+    Write,
+)
 from dynomite_mp.protocol.redis import increx
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.requests import request
@@ -22,6 +35,8 @@ STRING_WRITES: Final = frozenset(
     {b"set", b"append", b"setrange", b"setbit", b"bitfield", b"increx", b"bitop", b"pfadd", b"pfmerge"}
     | {name for name, meaning in MEANINGS.items() if meaning.family == "counter"}
 )
+NEED_A_KEY: Final = frozenset({b"ltrim", b"srem", b"hexpire", b"hexpireat", b"hpexpire", b"hpexpireat", b"hpersist"})
+"""The log has these even if they have found no key."""
 ATTEMPT: Final = -1
 """The kind of a change of the deadline that may have had no effect. It is in no log."""
 UNITS: Final = {b"expire": b"ex", b"pexpire": b"px", b"expireat": b"exat", b"pexpireat": b"pxat"}
@@ -47,6 +62,20 @@ def attempt_of(command: bytes, now_ms: int) -> Write | None:
         return None
     deadline = max(deadline, 1)
     return ATTEMPT, database, (named(database, key),), request(b"PEXPIREAT", key, deadline, *conditions), b"", deadline
+
+
+def changes_nothing(write: Write, deadline: int | None) -> bool:
+    """See Datastore.changes_nothing."""
+    name = name_of(write)
+    if name == b"bitfield":
+        return {b"set", b"incrby"}.isdisjoint(map(bytes.lower, words_in(write[COMMAND])[2:]))
+    if name == b"setrange":
+        return not words_in(write[COMMAND])[3]
+    if name == b"persist":  # GETEX does not report whether the key had a deadline
+        return deadline == NO_DEADLINE
+    if name in (b"zadd", b"geoadd"):
+        return deadline == NEW_KEY and write[EXPECTED] == b":0\r\n"
+    return deadline == NEW_KEY and name in NEED_A_KEY
 
 
 def discards_value(write: Write, now_ms: int) -> bool:

@@ -124,6 +124,9 @@ class RedisStore:
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)
 
+    def changes_nothing(self, write: Write, deadline: int | None) -> bool:
+        return late_overwrites.changes_nothing(write, deadline)
+
     def discards_value(self, write: Write, now_ms: int) -> bool:
         return late_overwrites.discards_value(write, now_ms)
 

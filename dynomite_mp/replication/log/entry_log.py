@@ -21,6 +21,8 @@ from dynomite_mp.protocol.log.entries import (
     EXPECT,
     KEYS,
     KIND,
+    MODIFY,
+    NEW_KEY,
     ORIGIN,
     OVERWRITE,
     PUBLISHED,
@@ -123,17 +125,25 @@ class ChangeTable(RebasedChanges):
         """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""
         has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
         others = {ALL_KEYS} if has_note else set(entry.absent)
+        unwritten = entry.present | dict.fromkeys(entry.absent, NEW_KEY)
         for operation in entry.operations:
             keys: list[bytes] = []
             for write in operation[WRITES]:
-                if write[KIND] in KEEP_THE_VALUE:
+                if self._keeps_value(write, unwritten):
                     others.update(write[KEYS] or (ALL_KEYS,))
-                else:
-                    keys += self._written_by(write)
+                    continue
+                keys += self._written_by(write)
+                for key in write[KEYS] or list(unwritten):
+                    unwritten.pop(key, None)
             others.difference_update(keys)
             yield entry.seq, operation, keys
         if others:
             yield entry.seq, None, sorted(others)
+
+    def _keeps_value(self, write: Write, deadlines: dict[bytes, int]) -> bool:
+        if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._datastore is not None:
+            return self._datastore.changes_nothing(write, deadlines.get(write[KEYS][0]))
+        return write[KIND] in KEEP_THE_VALUE
 
     def _written_by(self, write: Write) -> Sequence[bytes]:
         keys = write[KEYS]

@@ -44,6 +44,46 @@ def test_a_copy_replaces_the_set_of_its_target_and_not_that_of_its_source():
     assert (stored(leader, "k"), stored(leader, "t")) == (b"late", b"old")
 
 
+def test_a_logged_command_that_changes_nothing_replaces_no_set():
+    world = started()
+    leader, follower, _ = leader_first(world)
+    deliver = delay_overwrites(follower)
+    ask(follower, "SET", "k", "late")
+    world.run(0.1)
+    ask(leader, "SREM", "k", "member")
+    for _ in range(2):
+        world.run(4)
+        ask(leader, "INCR", "other")
+    overflow(replica_of(leader).copy.log)
+    deliver()
+    world.run(4)
+    assert stored(leader, "k") == b"late"
+
+
+@pytest.mark.parametrize(
+    ("command", "reply", "deadline", "is_write"),
+    [
+        (b"BITFIELD k GET u8 0", b"", -1, False),
+        (b"BITFIELD k GET u8 0 SET u8 0 1", b"", -1, True),
+        (b"SETRANGE k 0 ", b":1\r\n", -1, False),
+        (b"SETRANGE k 0 x", b":1\r\n", -1, True),
+        (b"PERSIST k", b"", -1, False),
+        (b"PERSIST k", b"", 5000, True),
+        (b"LTRIM k 0 1", b"", None, False),
+        (b"LTRIM k 0 1", b"", -1, True),
+        (b"ZADD k XX 1 a", b":0\r\n", None, False),
+        (b"ZADD k XX 1 a", b":0\r\n", -1, True),
+        (b"ZADD k 1 a", b":1\r\n", None, True),
+    ],
+)
+def test_only_a_change_sets_the_timestamp(command, reply, deadline, is_write):
+    table = replica_of(leader_first(started())[0]).copy.log.changes
+    operation = 7, 1, 900, reply, [(MODIFY, 0, (b"k",), request(*command.split(b" ")), reply, 0)], AT_ONE
+    present, absent = ({b"k": deadline}, []) if deadline else ({}, [b"k"])
+    row = table.rows_of([Entry(1, 5, 0, [operation], [b"k"], present, absent)])[b"k"]
+    assert (row.seq, row.timestamp) == (5, 900 if is_write else 0)
+
+
 @pytest.mark.parametrize("is_one_page", [True, False])
 @pytest.mark.parametrize(
     ("later", "loses"),
