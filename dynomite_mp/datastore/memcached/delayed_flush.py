@@ -42,6 +42,10 @@ class DelayedFlush(NamedTuple):
     def request(self) -> bytes:
         return put(KEY, Item(b"%d %d %b" % self, 0, 0))
 
+    def counted_from(self, now_ms: int) -> "DelayedFlush":
+        deadline_ms = self.deadline_ms + (0 if self.deadline_ms > RELATIVE_MOST_MS else now_ms)
+        return self._replace(deadline_ms=max(deadline_ms, now_ms + EARLY_MS))
+
     def check(self) -> bytes:
         """Return a request that the leader answers with HD, unless this flush is finished or replaced."""
         return request(b"mc:mg.led", KEY, line_of(b"mg", KEY, b"%b%d" % (IF_PENDING, self.number)))
@@ -55,18 +59,15 @@ class DelayedFlush(NamedTuple):
         return request(b"mc:flush_all", b"%d %d" % (max(1000 * overdue_s, 0), flush_id))
 
 
-def _flush_in(value: bytes) -> DelayedFlush | None:
+def flush_in(value: bytes) -> DelayedFlush | None:
     found = VALUE.fullmatch(value)
     return DelayedFlush(int(found[1]), int(found[2]), found[3]) if found else None
 
 
 def with_deadline(command: bytes, now_ms: int) -> bytes:
     """Return a command for the item, with its delay counted from `now_ms`. A past deadline becomes due now."""
-    flush = _flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
-    if flush is None:
-        return command
-    deadline_ms = flush.deadline_ms + (0 if flush.deadline_ms > RELATIVE_MOST_MS else now_ms)
-    return flush._replace(deadline_ms=max(deadline_ms, now_ms + EARLY_MS)).request()
+    flush = flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
+    return command if flush is None else flush.counted_from(now_ms).request()
 
 
 class DelayedFlushItem:
@@ -88,7 +89,7 @@ class DelayedFlushItem:
         """Call this on a new connection, and after a transaction that may have written the item."""
         (reply,) = yield Exchange(READ, 1)
         item = item_in(reply, 0)
-        self.flush = _flush_in(item.value) if item else None
+        self.flush = flush_in(item.value) if item else None
         if self.flush is not None:
             self._due_ms = self.flush.deadline_ms - self._leader_offset_ms()
 

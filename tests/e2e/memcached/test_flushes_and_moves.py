@@ -121,13 +121,12 @@ def test_a_delayed_flush_of_a_single_node_reaches_a_new_node(nodes):
     wait_for(lambda: not found(new, *keys), 30, "the flush")
 
 
-def test_a_single_node_keeps_the_item_of_a_delayed_flush_in_use(nodes):
-    def reads():
-        return int(datastore.call(b"stats").partition(b"STAT cmd_get ")[2].split()[0])
-
+def test_a_single_node_stores_the_evicted_item_of_a_delayed_flush_again(nodes):
     (node,) = started(nodes, {"dc1": {"r1": 1}}, data_store="memcache")
     with Text(node.host) as client, store_of(node) as datastore:
         assert client.call(b"flush_all 3600") == b"OK\r\n"
-        assert datastore.call(b"mg %b b h u" % KEY_IN_LINE) == b"HD h1\r\n"
-        before = reads()
-        wait_for(lambda: reads() > before, 30, "the next read")
+        for _ in range(2):
+            assert datastore.call(b"md %b b" % KEY_IN_LINE) == b"HD\r\n"
+            wait_for(lambda: datastore.call(b"mg %b b" % KEY_IN_LINE) == b"HD\r\n", 30, "the item")
+        assert client.call(b"flush_all") == b"OK\r\n"
+        assert datastore.call(b"mg %b b" % KEY_IN_LINE) == b"EN\r\n"

@@ -26,7 +26,6 @@ from dynomite_mp.datastore.memcached.delayed_flush import (
     RELATIVE_MOST_MS,
     DelayedFlush,
     DelayedFlushItem,
-    with_deadline,
 )
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
@@ -44,6 +43,7 @@ from dynomite_mp.workers.io.commands import audit
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later, Verdict
 from dynomite_mp.workers.io.commands.outbox_barrier import drain_outboxes, serve_outboxes
 from dynomite_mp.workers.io.commands.sessions import Session, Sessions
+from dynomite_mp.workers.io.commands.unlogged_flush import UnloggedFlush
 from dynomite_mp.workers.io.commands.wait import Wait
 from dynomite_mp.workers.io.log.service import LogService
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -78,7 +78,7 @@ class MemcacheDispatcher:
         self._serials: dict[int, int] = {}  # for each flush, the last overwrite that this node had acknowledged
         self._flushed: dict[int, set[str]] = {}  # for each flush, the shards that have carried it out
         self._due: DelayedFlush | None = None  # the last one for which a task was started, until that ends
-        self._unlogged: DelayedFlush | None = None  # one that was stored without a log, while its item exists
+        self._unlogged = UnloggedFlush(context)
         self._service: LogService | None = None
         self._log_path, self._answers = path.log, path.answers
         broadcasts.handlers |= {
@@ -119,11 +119,11 @@ class MemcacheDispatcher:
 
     def on_new_datastore(self) -> None:
         self._ids.mark = _mark()
+        self._unlogged.on_new_datastore()
 
     def tick(self) -> None:
         self._watch_delayed_flush()
-        if self._unlogged and self.context.is_alone:
-            self.context.spawn(self._keep_unlogged(self._unlogged))
+        self._unlogged.tick()
         for kept in (self._flushes, self._serials, self._flushed):
             for number in list(kept)[:-FLUSHES_KEPT]:
                 del kept[number]
@@ -195,24 +195,15 @@ class MemcacheDispatcher:
     async def _flush_alone(self, session: Session, delay_s: int) -> bytes:
         """memcached counts the delay, and its flush deletes the item. The item is for nodes that join before that."""
         context, flush, now_ms = self.context, self._new_flush(delay_s), time.time_ns() // 10**6
+        await self._unlogged.replace(None)
         if is_pending := 0 < flush.deadline_ms <= RELATIVE_MOST_MS or flush.deadline_ms > now_ms:
-            await context.send(session, with_deadline(flush.request(), now_ms))
+            await context.send(session, flush.counted_from(now_ms).request())
         reply = await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if delay_s and not (is_pending and reply == OK):
             await self._cancel_delayed_flush(session)
         elif delay_s:
-            self._unlogged = flush
-            await self._keep_unlogged(flush)
+            await self._unlogged.replace(flush.counted_from(now_ms))
         return reply
-
-    async def _keep_unlogged(self, flush: DelayedFlush) -> None:
-        """Mark the item as recently used, which takes two reads.
-
-        A missing item is not stored again, because memcached's own flush may have deleted it.
-        """
-        for _ in range(2):
-            if (await self.context.send(None, flush.check())).startswith(b"EN") and self._unlogged == flush:
-                self._unlogged = None
 
     def _new_flush(self, delay_s: int) -> DelayedFlush:
         return DelayedFlush(max(delay_s, 0) * 1000, secrets.randbits(63), self.context.config.datacenter.encode())
