@@ -121,6 +121,12 @@ def kept_in(write: Write) -> bytes:
     return write[EXPECTED].removeprefix(KEPT)
 
 
+def unkept(writes: Sequence[Write]) -> Sequence[Write]:
+    """Return the writes of an operation, also if it only keeps them."""
+    kept: Sequence[Write] = unpack(kept_in(writes[0])) if writes and is_kept(writes[0]) else writes
+    return kept
+
+
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
     write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""

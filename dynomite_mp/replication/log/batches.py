@@ -152,7 +152,7 @@ class Batches:
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:
             is_new = asked.request.number > self._copy.origins.get(asked.origin, 0)
-            is_unlogged = not is_new and (yield from self._unlogged.has(asked))
+            is_unlogged = not is_new and (yield from self._unlogged.has(asked, batch.journal))
             is_due = is_new or is_unlogged
             if asked.request.kind >= BLIND and is_due and not self._has_read_log(asked.origin, asked.request):
                 self._postpone(asked.origin)
@@ -246,7 +246,9 @@ class Batches:
             batch.answers.append(Answer(asked, AT_ANY, MOVED))
             return
         if kept:
-            batch.add(self._executor.prepare_writes(kept), origin, number, request.timestamp, BLIND_REPLY, AT_ONE)
+            source = self._unlogged.source_of(origin)
+            batch.add(self._executor.prepare_writes(kept), origin, number, request.timestamp, BLIND_REPLY, source)
+            self._overwrites.note_kept(list(_keys_of(payload)), _acknowledgement(origin, request))
         elif kind == BLIND:
             self._add_blind(batch, origin, request)
         elif kind == MOVE_HOME:

@@ -29,6 +29,7 @@ from dynomite_mp.protocol.log.entries import (
     RELOAD,
     REPLAY,
     REPLY,
+    RESTATE,
     SEQ_BITS,
     SOURCE,
     START,
@@ -40,6 +41,7 @@ from dynomite_mp.protocol.log.entries import (
     Position,
     Write,
     entry_of,
+    unkept,
 )
 from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes
@@ -60,7 +62,7 @@ TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
-KEEP_THE_VALUE: Final = frozenset({EXPECT, PUBLISHED, WANTED})
+KEEP_THE_VALUE: Final = frozenset({EXPECT, PUBLISHED, WANTED, RESTATE})
 FLUSH_KEY: Final = ALL_KEYS + b"%d"
 """Its row has the last flush or swap of that database."""
 UNKNOWN_KEY: Final = ALL_KEYS + b"?"
@@ -99,6 +101,7 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
 
 class ChangeTable(RebasedChanges):
     """A row's timestamp is that of the key's last write. A read or an eviction neither raises nor lowers it.
+    Nor does a restated value: the log gets the acknowledged writes in it separately (unlogged_overwrites.py).
 
     A log that is only read needs no `datastore`.
     """
@@ -128,7 +131,7 @@ class ChangeTable(RebasedChanges):
         unwritten = entry.present | dict.fromkeys(entry.absent, NEW_KEY)
         for operation in entry.operations:
             keys: list[bytes] = []
-            for write in operation[WRITES]:
+            for write in unkept(operation[WRITES]):
                 if self._keeps_value(write, unwritten):
                     others.update(write[KEYS] or (ALL_KEYS,))
                     continue

@@ -16,7 +16,18 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Attempts
-from dynomite_mp.protocol.log.entries import DATABASE, KEYS, KIND, OVERWRITE, TIMESTAMP, Operation, Write, entry_of
+from dynomite_mp.protocol.log.entries import (
+    DATABASE,
+    KEYS,
+    KIND,
+    OVERWRITE,
+    TIMESTAMP,
+    Operation,
+    Write,
+    entry_of,
+    is_kept,
+    unkept,
+)
 from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key, rows_about
@@ -76,14 +87,19 @@ class MissedWrites:
             keys |= {ALL_KEYS} if may_write_any_key(entry) else set()
             for key in keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, {}))
-            for origin, _, timestamp, reply, writes, _ in entry.operations if keys else ():
+            for origin, _, timestamp, reply, writes, _ in entry.operations:
+                if not (keys or (writes and is_kept(writes[0]))):
+                    continue
                 for write in writes:
                     if self._copy.datastore.leaves_shard(write):
                         self._linked.update(keys.intersection(write[KEYS]))
                     for key, other in self._copy.datastore.linked_keys(write, self._transactions):
                         self._linked.add(key)
                         self._transactions.setdefault(other, [])
-                replaced = keys.intersection(key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
+                overwritten = (key for write in unkept(writes) if write[KIND] == OVERWRITE for key in write[KEYS])
+                replaced = self._keys.intersection(overwritten)
+                if replaced and is_kept(writes[0]):  # it must hide no newer overwrite
+                    replaced = {key for key in replaced if self._overwrites.get(key, ()) < (timestamp,)}
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 

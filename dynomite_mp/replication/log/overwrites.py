@@ -75,6 +75,11 @@ class Overwrites:
             self._newer.overwrites.append((timestamp, origin, self._log.last + 1, is_blind))
             self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
 
+    def note_kept(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> None:
+        """Take blind overwrites that an earlier leader has executed. They must hide no newer one."""
+        newer = self.newer_among(keys, acknowledged)
+        self.note([key for key in keys if key not in newer], acknowledged.earliest_us, acknowledged.origin, True)
+
     def newer_among(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
         """Return the keys that have a newer overwrite, which the origin cannot have known."""
         origin, earliest_us = acknowledged.origin, acknowledged.earliest_us

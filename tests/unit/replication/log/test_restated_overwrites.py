@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.sim.log.runs import ask, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.runs import ask, send, settle, started
+from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
+from tests.unit.replication.log.test_sets_after_an_overflow import overflow
 
 
 def cut_off(world, machine, others):
@@ -51,3 +52,42 @@ def ask_until_stored(leader):
     leader.pause_store(False)
     assert leader.world.run(1, lambda: stored(leader, "k"), every_us=0)
     return replica_of(leader).copy.log.last
+
+
+@pytest.mark.parametrize("overflows", [False, True])
+@pytest.mark.parametrize("arrivals", ["old new", "new old", "old"])
+def test_an_older_set_meets_a_restated_value(arrivals, overflows):
+    """Without the newer SET, the unlogged request is one whose outcome is unknown."""
+    world = started()
+    leader, *others = leader_first(world)
+    nodes = dict(zip(("old", "new"), others, strict=True))
+    ask(leader, "INCR", "n")
+    world.run(1)
+    delay_overwrites(nodes["old"])
+    assert ask(nodes["old"], "SET", "k", "old") == b"OK"
+    world.run(0.1)
+    world.cut |= {(leader.member, one.member) for one in others}
+    assert ask(leader, "SET", "longest log", 1) == b"OK"
+    world.run(0.01)
+    send(nodes["new"], [b"SET" if "new" in arrivals else b"APPEND", b"k", b"new"], "DC_ONE", lambda *_: None)
+    assert world.run(1, lambda: stored(leader, "k"), every_us=0)
+    for machine in world.machines.values():
+        machine.kill()
+    del nodes["old"].send
+    world.run(0.1)
+    world.cut.clear()
+    leader.start()
+    deliver = {}
+    for name, machine in nodes.items():
+        machine.start()
+        deliver[name] = delay_overwrites(machine)
+        assert world.run(10, lambda: getattr(replica_of(leader).role, "is_elected", False))
+    for name in arrivals.split():
+        for _ in range(2):
+            world.run(4)
+            ask(leader, "INCR", "n")
+        if overflows and name == arrivals.split()[-1]:
+            overflow(replica_of(leader).copy.log)
+        deliver[name]()
+    world.run(4)
+    assert {stored(one, "k") for one in world.machines.values()} == {b"new" if "new" in arrivals else b"old"}
