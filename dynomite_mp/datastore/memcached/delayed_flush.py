@@ -59,14 +59,14 @@ class DelayedFlush(NamedTuple):
         return request(b"mc:flush_all", b"%d %d" % (max(1000 * overdue_s, 0), flush_id))
 
 
-def flush_in(value: bytes) -> DelayedFlush | None:
+def _flush_in(value: bytes) -> DelayedFlush | None:
     found = VALUE.fullmatch(value)
     return DelayedFlush(int(found[1]), int(found[2]), found[3]) if found else None
 
 
 def with_deadline(command: bytes, now_ms: int) -> bytes:
     """Return a command for the item, with its delay counted from `now_ms`. A past deadline becomes due now."""
-    flush = flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
+    flush = _flush_in(words_in(command)[-1].removesuffix(b"\r\n"))
     return command if flush is None else flush.counted_from(now_ms).request()
 
 
@@ -89,7 +89,7 @@ class DelayedFlushItem:
         """Call this on a new connection, and after a transaction that may have written the item."""
         (reply,) = yield Exchange(READ, 1)
         item = item_in(reply, 0)
-        self.flush = flush_in(item.value) if item else None
+        self.flush = _flush_in(item.value) if item else None
         if self.flush is not None:
             self._due_ms = self.flush.deadline_ms - self._leader_offset_ms()
 

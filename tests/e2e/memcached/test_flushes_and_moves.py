@@ -129,4 +129,26 @@ def test_a_single_node_stores_the_evicted_item_of_a_delayed_flush_again(nodes):
             assert datastore.call(b"md %b b" % KEY_IN_LINE) == b"HD\r\n"
             wait_for(lambda: datastore.call(b"mg %b b" % KEY_IN_LINE) == b"HD\r\n", 30, "the item")
         assert client.call(b"flush_all") == b"OK\r\n"
-        assert datastore.call(b"mg %b b" % KEY_IN_LINE) == b"EN\r\n"
+        wait_for(lambda: not delayed_flush(node), 30, "the removal")
+
+
+def test_a_single_node_keeps_only_the_flush_that_its_memcached_has_pending(nodes):
+    """Of concurrent flushes, only memcached knows the last one. Flushes that bypass the node stand for those."""
+
+    def deadline_s():
+        return int(delayed_flush(node).partition(b" ")[0] or 0) // 1000
+
+    (node,) = started(nodes, {"dc1": {"r1": 1}}, data_store="memcache")
+    with Text(node.host) as client, store_of(node) as datastore:
+        assert client.call(b"flush_all 3600") == b"OK\r\n"
+        first_s, item = deadline_s(), delayed_flush(node)
+        assert datastore.call(b"flush_all 7200") == b"OK\r\n"
+        wait_for(lambda: deadline_s() > first_s + 3590, 30, "the later deadline")
+        processes = [one for one in node.processes() if one.pid != node.pid_of("datastore")]
+        signal_all(processes, signal.SIGSTOP)
+        try:
+            assert datastore.call(b"flush_all") == b"OK\r\n"
+            assert datastore.call(b"ms %b %d b\r\n%b" % (KEY_IN_LINE, len(item), item)) == b"HD\r\n"
+        finally:
+            signal_all(processes, signal.SIGCONT)
+        wait_for(lambda: not delayed_flush(node), 30, "the removal")

@@ -195,14 +195,13 @@ class MemcacheDispatcher:
     async def _flush_alone(self, session: Session, delay_s: int) -> bytes:
         """memcached counts the delay, and its flush deletes the item. The item is for nodes that join before that."""
         context, flush, now_ms = self.context, self._new_flush(delay_s), time.time_ns() // 10**6
-        await self._unlogged.replace(None)
         if is_pending := 0 < flush.deadline_ms <= RELATIVE_MOST_MS or flush.deadline_ms > now_ms:
             await context.send(session, flush.counted_from(now_ms).request())
         reply = await context.ask(session, b"mc:local", b"flush_all %d\r\n" % delay_s)
         if delay_s and not (is_pending and reply == OK):
             await self._cancel_delayed_flush(session)
-        elif delay_s:
-            await self._unlogged.replace(flush.counted_from(now_ms))
+        if delay_s:
+            await self._unlogged.watch(flush.counted_from(now_ms))
         return reply
 
     def _new_flush(self, delay_s: int) -> DelayedFlush:
