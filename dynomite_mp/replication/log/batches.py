@@ -152,9 +152,10 @@ class Batches:
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:
             is_new = asked.request.number > self._copy.origins.get(asked.origin, 0)
-            is_unlogged = not is_new and (yield from self._unlogged.has(asked, batch.journal))
-            is_due = is_new or is_unlogged
-            if asked.request.kind >= BLIND and is_due and not self._has_read_log(asked.origin, asked.request):
+            is_known = is_new or self._unlogged.read_some(asked, self.waiting)
+            is_unlogged = is_known and not is_new and (yield from self._unlogged.has(asked, batch.journal))
+            is_due = asked.request.kind >= BLIND and (is_new or is_unlogged)
+            if not is_known or (is_due and not self._has_read_log(asked.origin, asked.request)):
                 self._postpone(asked.origin)
                 yield from self._copy.datastore.pause()
                 break
@@ -237,7 +238,7 @@ class Batches:
             batch.origins[origin] = max(number, copy.origins.get(origin, 0))
             batch.answers.append(Answer(asked, request.level, pack([stored])))
             return
-        kept = yield from self._unlogged.to_keep(asked)
+        kept = self._unlogged.to_keep(asked)
         if number <= copy.origins.get(origin, 0) and not kept:
             reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, request.since))
             batch.answers.append(Answer(asked, _level_of(request, self._stored.needs_majority(origin, number)), reply))

@@ -6,12 +6,13 @@ such an overwrite again, as a late one. Other requests get "outcome unknown".
 
 A hand-over omits restated values. They also lack the times by which late overwrites are ordered. So a leader logs such
 an overwrite without executing it again, unless another late one has replaced its value meanwhile.
-So does a leader that has rebased its log. It omits the keys that its table of changed keys shows to be written later.
+So does a leader whose log was rebased or has overflowed. It omits the keys that the table of changed keys shows to be
+written later.
 
 Invariant: a leader confirms an overwrite only if it is committed or would be handed over. The outbox then forgets it.
 """
 
-from collections.abc import Collection
+from collections.abc import Iterable
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import (
@@ -32,9 +33,87 @@ from dynomite_mp.protocol.log.messages import BLIND, Role, role_of
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import Keys
-from dynomite_mp.replication.log.entry_log import BLIND_REPLY, rows_about
+from dynomite_mp.replication.log.entry_log import BLIND_REPLY, EntryLog, rows_about
+from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import Acknowledgement
+
+
+def _keys_of(request: Request) -> set[bytes]:
+    return {write[KEYS][0] for write in request.payload}
+
+
+def _acknowledgement(request: Request) -> Acknowledgement:
+    return Acknowledgement(0, request.since, request.timestamp, request.protocol)
+
+
+def _not_written_since(log: EntryLog, request: Request, time_us: int) -> list[Write]:
+    """Return the request's writes for whose keys the table of changed keys has no write from that time on."""
+    rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in request.payload}
+    changes = log.changes.get({row for own in rows.values() for row in own})
+    later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= time_us}
+    return [write for write in request.payload if later.isdisjoint(rows[write[KEYS][0]])]
+
+
+class RestatedRequests:
+    """An origin's requests whose effects may be only in restated values.
+
+    Only the first entry of an epoch claims requests that the log lacks. A dropped one may have claimed any.
+    """
+
+    def __init__(self, copy: LocalCopy, origin: int, since: int) -> None:
+        self._log = log = copy.log
+        self._origin, self._scan = origin, Scan(since, since)
+        self._firsts = [seq for term, seq in log.terms if role_of(term) is Role.LEADER and seq > since]
+        is_rebased = log.first in self._firsts and log.term_at(log.first - 1) < 0 and log.acknowledged_after <= since
+        claims: dict[int, int] = {}
+        for entry in (entry_of(packed) for seq in self._firsts for packed in log.read(seq, 0)):
+            if is_rebased or any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
+                claims[entry.seq] = entry.origins.get(origin, 0)
+        self.seq = self._restated_from = max(claims, key=claims.__getitem__, default=0)
+        """The entry with the restated values, or 0."""
+        if self._firsts and self._firsts[0] < log.first and log.acknowledged_after <= since:
+            self._restated_from = self._firsts[0]
+            claims[self._restated_from] = copy.origins.get(origin, 0)
+        self._logged, self._claimed = 0, max(claims.values(), default=0)
+        self._is_certain = False  # that the dropped entries had no request above `_logged`
+        self._keys: set[bytes] = set()
+        self._replaced: set[bytes] = set()
+
+    def has(self, number: int) -> bool:
+        can_tell = self._is_certain or self._log.acknowledged_after <= self._scan.since
+        return can_tell and self._logged < number <= self._claimed
+
+    def remove(self, number: int) -> None:
+        self._logged = max(self._logged, number)
+
+    def read_some(self, request: Request, waiting: Iterable[Asked]) -> bool:
+        """Return whether it has read enough for this request. One pass serves all that wait."""
+        if not self._logged < request.number <= self._claimed:
+            return True
+        if not self._keys.issuperset(_keys_of(request)):
+            outbox = (one.request for one in waiting if one.origin == self._origin and one.request.kind == BLIND)
+            self._keys.update(*map(_keys_of, outbox))
+            self._scan = Scan(self._scan.since, self._scan.since)
+        for entry in self._scan.next_entries(self._log):
+            if entry.seq not in self._firsts and entry.origins.get(self._origin, 0) > self._logged:
+                self._logged, self._is_certain = entry.origins[self._origin], True
+            if entry.seq > self._restated_from and not self._keys.isdisjoint(entry.keys):
+                blind = (write for one in entry.operations if one[REPLY] == BLIND_REPLY for write in one[WRITES])
+                overwritten = (key for write in blind if write[KIND] == OVERWRITE for key in write[KEYS])
+                self._replaced |= self._keys.intersection(overwritten)
+        return request.number <= self._logged or self._scan.seq >= self._log.last
+
+    def is_replaced(self, request: Request, unlogged: Keys) -> bool:
+        """Return whether another blind overwrite was executed on a restated value, and not compared with this one."""
+        log, keys, earliest_us = self._log, _keys_of(request), _acknowledgement(request).earliest_us
+        if not self.has(request.number):
+            return False
+        # If a dropped entry had had this request, each of its rows would have at least its time.
+        self._is_certain |= request.since + 1 >= log.first or bool(_not_written_since(log, request, earliest_us))
+        rows = log.changes.get(keys).values() if self._restated_from < log.first else ()
+        is_in_table = any(one.blind_origin and one.seq > self._restated_from for one in rows)
+        return self._is_certain and bool(is_in_table or keys & self._replaced or unlogged.among(list(keys)))
 
 
 class UnloggedOverwrites:
@@ -44,8 +123,16 @@ class UnloggedOverwrites:
         self._copy = copy
         self._is_isolated = is_isolated
         self._numbers: dict[int, range] = {}  # by origin
-        self._restated: dict[int, range] = {}  # the same for those whose effects are in restated values
-        self._restated_at: dict[int, int] = {}  # the entry with those values
+        self._restated: dict[int, RestatedRequests] = {}
+
+    def read_some(self, asked: Asked, waiting: Iterable[Asked]) -> bool:
+        """Read a few entries for a request that comes again. Return whether the other methods can decide on it."""
+        origin, request = asked.origin, asked.request
+        if request.kind != BLIND:
+            return True
+        if origin not in self._restated:
+            self._restated[origin] = RestatedRequests(self._copy, origin, min(request.since, self._copy.commit))
+        return self._restated[origin].read_some(request, waiting)
 
     def has(self, asked: Asked, unlogged: Keys) -> Job[bool]:
         """Return whether a request that comes again must be executed. The next entry will write `unlogged`."""
@@ -53,81 +140,35 @@ class UnloggedOverwrites:
         if asked.request.kind != BLIND:
             return False
         if not self._is_isolated or (copy.has_position and not copy.dirty):
-            return (yield from self._is_replaced(asked, unlogged))
+            return self._restated[origin].is_replaced(asked.request, unlogged)
         if origin not in self._numbers:
             logged = yield from self._last_logged(origin, min(asked.request.since, copy.commit))
             self._numbers[origin] = range(0) if logged is None else range(logged + 1, copy.origins.get(origin, 0) + 1)
         return asked.request.number in self._numbers[origin]
 
     def remove(self, asked: Asked) -> None:
-        for numbers in (one for one in (self._numbers, self._restated) if asked.origin in one):
-            numbers[asked.origin] = range(
-                max(asked.request.number + 1, numbers[asked.origin].start), numbers[asked.origin].stop
-            )
-
-    def _is_restated(self, asked: Asked) -> Job[bool]:
-        origin, request = asked.origin, asked.request
-        if origin not in self._restated:
-            self._restated[origin] = yield from self._only_restated(origin, min(request.since, self._copy.commit))
-        return request.number in self._restated[origin]
-
-    def _is_replaced(self, asked: Asked, unlogged: Keys) -> Job[bool]:
-        """Return whether another blind overwrite was executed on a restated value, and not compared with this one."""
-        log, request = self._copy.log, asked.request
-        keys = {write[KEYS][0] for write in request.payload}
-        if request.since + 1 < log.first:  # if the log had had this request, a row would have at least its time
-            earliest_us = Acknowledgement(0, request.since, request.timestamp, request.protocol).earliest_us
-            rows = [one for one in log.changes.get(keys).values() if one.blind_origin not in (0, asked.origin)]
-            elected = next((seq for _, seq in log.terms if seq > request.since), log.last)
-            if any(one.seq > elected and one.timestamp < earliest_us for one in rows):
-                logged = yield from self._last_logged(asked.origin, request.since, dict(log.terms).values())
-                return (logged or 0) < request.number
-        if not (yield from self._is_restated(asked)):
-            return False
-        for page in log.pages(self._restated_at[asked.origin]):
-            blind = (one[WRITES] for entry in page for one in entry.operations if one[REPLY] == BLIND_REPLY)
-            if any(write[KIND] == OVERWRITE and not keys.isdisjoint(write[KEYS]) for own in blind for write in own):
-                return True
-            yield from self._copy.datastore.pause()
-        return bool(unlogged.among(list(keys)))
+        self._restated[asked.origin].remove(asked.request.number)
+        if numbers := self._numbers.get(asked.origin):
+            self._numbers[asked.origin] = range(max(asked.request.number + 1, numbers.start), numbers.stop)
 
     def source_of(self, origin: int) -> int:
         """Return the source for `to_keep`. A hand-over must not repeat what a committed value has."""
-        return AT_ONE if self._restated_at[origin] > self._copy.commit else AT_QUORUM
+        return AT_ONE if self._restated[origin].seq > self._copy.commit else AT_QUORUM
 
-    def to_keep(self, asked: Asked) -> Job[list[Write]]:
+    def to_keep(self, asked: Asked) -> list[Write]:
         """Return what the log needs of a request that comes again. These writes execute nothing."""
-        origin, request = asked.origin, asked.request
+        log, origin, request = self._copy.log, asked.origin, asked.request
         if request.kind != BLIND or request.number > self._copy.origins.get(origin, 0):
             return []
-        if not (yield from self._is_restated(asked)):
+        if not self._restated[origin].has(request.number):
             return []
         self.remove(asked)
-        writes = request.payload if request.since + 1 >= self._copy.log.first else self._not_overtaken(request)
+        writes = request.payload
+        if request.since + 1 < log.first:  # a dropped entry may have had it, and a hand-over must undo no later write
+            writes = _not_written_since(log, request, _acknowledgement(request).likely_us)
         return [(CANCELLED, 0, (), b"", pack(writes), 0)] if writes else []
 
-    def _not_overtaken(self, request: Request) -> list[Write]:
-        """The dropped entries may have had this request, and a hand-over must not undo the writes behind it."""
-        rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in request.payload}
-        changes = self._copy.log.changes.get({row for own in rows.values() for row in own})
-        likely_us = Acknowledgement(0, request.since, request.timestamp, request.protocol).likely_us
-        later = {key for key, one in changes.items() if one.seq > request.since and one.timestamp >= likely_us}
-        return [write for write in request.payload if later.isdisjoint(rows[write[KEYS][0]])]
-
-    def _only_restated(self, origin: int, since: int) -> Job[range]:
-        """Only the first entry of an epoch claims requests that the log lacks."""
-        log, claims = self._copy.log, {}
-        firsts = [seq for term, seq in log.terms if role_of(term) is Role.LEADER and seq > since]
-        is_rebased = log.first in firsts and log.term_at(log.first - 1) < 0 and log.acknowledged_after <= since
-        for entry in (entry_of(packed) for seq in firsts for packed in log.read(seq, 0)):
-            if is_rebased or any(one[WRITES] and one[WRITES][0][KIND] == RESTATE for one in entry.operations):
-                claims[entry.seq] = entry.origins.get(origin, 0)
-        logged = (yield from self._last_logged(origin, since, firsts)) if claims else None
-        logged = 0 if logged is None and claims and is_rebased else logged
-        self._restated_at[origin] = max(claims, key=claims.__getitem__, default=0)
-        return range(0) if logged is None else range(logged + 1, max(claims.values()) + 1)
-
-    def _last_logged(self, origin: int, since: int, skipped: Collection[int] = ()) -> Job[int | None]:
+    def _last_logged(self, origin: int, since: int) -> Job[int | None]:
         """Return the origin's highest number behind entry `since`, or None if the log cannot tell.
 
         The search begins at the end, because the log of a partition can be long.
@@ -136,7 +177,7 @@ class UnloggedOverwrites:
         while True:
             after, highest = max(log.last - count, since, log.first - 1), 0
             for page in log.pages(after):
-                highest = max([highest, *(entry.origins.get(origin, 0) for entry in page if entry.seq not in skipped)])
+                highest = max([highest, *(entry.origins.get(origin, 0) for entry in page)])
                 yield from self._copy.datastore.pause()
             if highest or after == since:
                 return highest

@@ -54,10 +54,8 @@ def ask_until_stored(leader):
     return replica_of(leader).copy.log.last
 
 
-@pytest.mark.parametrize("overflows", [False, True])
-@pytest.mark.parametrize("arrivals", ["old new", "new old", "old"])
-def test_an_older_set_meets_a_restated_value(arrivals, overflows):
-    """Without the newer SET, the unlogged request is one whose outcome is unknown."""
+def with_restated_value(command):
+    """Return the leader, and functions that deliver the outboxes with the old SET and the new command."""
     world = started()
     leader, *others = leader_first(world)
     nodes = dict(zip(("old", "new"), others, strict=True))
@@ -69,7 +67,7 @@ def test_an_older_set_meets_a_restated_value(arrivals, overflows):
     world.cut |= {(leader.member, one.member) for one in others}
     assert ask(leader, "SET", "longest log", 1) == b"OK"
     world.run(0.01)
-    send(nodes["new"], [b"SET" if "new" in arrivals else b"APPEND", b"k", b"new"], "DC_ONE", lambda *_: None)
+    send(nodes["new"], [command, b"k", b"new"], "DC_ONE", lambda *_: None)
     assert world.run(1, lambda: stored(leader, "k"), every_us=0)
     for machine in world.machines.values():
         machine.kill()
@@ -77,17 +75,55 @@ def test_an_older_set_meets_a_restated_value(arrivals, overflows):
     world.run(0.1)
     world.cut.clear()
     leader.start()
+    cut_off(world, nodes["old"], [nodes["new"]])  # a relayed request would not be delayed
     deliver = {}
     for name, machine in nodes.items():
         machine.start()
         deliver[name] = delay_overwrites(machine)
         assert world.run(10, lambda: getattr(replica_of(leader).role, "is_elected", False))
+    return leader, deliver
+
+
+@pytest.mark.parametrize("overflows_before", [None, "old", "new"])
+@pytest.mark.parametrize("arrivals", ["old new", "new old", "old"])
+def test_an_older_set_meets_a_restated_value(arrivals, overflows_before):
+    """Without the newer SET, the unlogged request is one whose outcome is unknown."""
+    leader, deliver = with_restated_value(b"SET" if "new" in arrivals else b"APPEND")
+    world = leader.world
     for name in arrivals.split():
         for _ in range(2):
             world.run(4)
             ask(leader, "INCR", "n")
-        if overflows and name == arrivals.split()[-1]:
+        if name == overflows_before:
             overflow(replica_of(leader).copy.log)
+        assert replica_of(leader).copy.log.acknowledged_after == 0
         deliver[name]()
     world.run(4)
     assert {stored(one, "k") for one in world.machines.values()} == {b"new" if "new" in arrivals else b"old"}
+
+
+def test_other_writes_go_on_while_the_log_is_read_for_a_restated_set():
+    leader, deliver = with_restated_value(b"SET")
+    log, lengths = replica_of(leader).copy.log, []
+    for _ in range(100):
+        ask(leader, "INCR", "n")
+    last = log.last
+
+    class OneAtATime:
+        def __init__(self, records):
+            self.records = records
+
+        def __getattr__(self, name):
+            return getattr(self.records, name)
+
+        def read(self, seq, _):
+            if seq < last:
+                lengths.append(log.last)
+            return self.records.read(seq, 0)
+
+    log._records = OneAtATime(log._records)
+    deliver["new"]()
+    assert leader.world.run(4, lambda: lengths, every_us=0)
+    assert ask(leader, "INCR", "n") == 102
+    leader.world.run(1)
+    assert lengths[0] < lengths[-1]
