@@ -78,9 +78,11 @@ class Batches:
         self._executor = copy.datastore.executor()
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
-        self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us)
+        self._unlogged = UnloggedOverwrites(
+            copy, self._executor, self._overwrites, is_isolated=role_of(term) is Role.ISOLATED_LEADER
+        )
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
@@ -166,8 +168,7 @@ class Batches:
                 break  # every write of the linked keys must be in the log
             if not is_unlogged:
                 yield from self._add_other(batch, self._pop())
-            elif self._add_blind(batch, asked.origin, asked.request):
-                self._unlogged.remove(asked)
+            elif self._unlogged.repeat(batch, asked, self._add_blind):
                 batch.end_request(self._pop())
         yield from self._run(batch)
         if first.request.kind == REMOTE:  # clients wait for one merge, however many datacenters send
@@ -238,19 +239,17 @@ class Batches:
             batch.origins[origin] = max(number, copy.origins.get(origin, 0))
             batch.answers.append(Answer(asked, request.level, pack([stored])))
             return
-        kept = self._unlogged.to_keep(asked)
-        if number <= copy.origins.get(origin, 0) and not kept:
+        if self._unlogged.keep(batch, origin, request):
+            batch.end_request(asked)
+            return
+        if number <= copy.origins.get(origin, 0):
             reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, request.since))
             batch.answers.append(Answer(asked, _level_of(request, self._stored.needs_majority(origin, number)), reply))
             return
         if kind < BLIND:  # its home is another datacenter
             batch.answers.append(Answer(asked, AT_ANY, MOVED))
             return
-        if kept:
-            source = self._unlogged.source_of(origin)
-            batch.add(self._executor.prepare_writes(kept), origin, number, request.timestamp, BLIND_REPLY, source)
-            self._overwrites.note_kept(list(_keys_of(payload)), _acknowledgement(origin, request))
-        elif kind == BLIND:
+        if kind == BLIND:
             self._add_blind(batch, origin, request)
         elif kind == MOVE_HOME:
             moved = self._exchange.homes.move(payload, copy.origins | batch.origins) if self._exchange else {}

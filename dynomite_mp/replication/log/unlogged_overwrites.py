@@ -12,9 +12,9 @@ written later.
 Invariant: a leader confirms an overwrite only if it is committed or would be handed over. The outbox then forgets it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
@@ -33,18 +33,24 @@ from dynomite_mp.protocol.log.messages import BLIND, Role, role_of
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.entry_log import BLIND_REPLY, EntryLog, rows_about
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.overwrites import Acknowledgement
+from dynomite_mp.replication.log.overwrites import Acknowledgement, Overwrites
 
 
 def _keys_of(request: Request) -> set[bytes]:
     return {write[KEYS][0] for write in request.payload}
 
 
-def _acknowledgement(request: Request) -> Acknowledgement:
-    return Acknowledgement(0, request.since, request.timestamp, request.protocol)
+def _acknowledgement(origin: int, request: Request) -> Acknowledgement:
+    return Acknowledgement(origin, request.since, request.timestamp, request.protocol)
+
+
+def _part_of(one: Request, keys: set[bytes]) -> Request:
+    writes = [write for write in one.payload if write[KEYS][0] in keys]
+    return Request(one.number, one.kind, one.level, one.protocol, writes, one.since, one.timestamp)
 
 
 def _not_written_since(log: EntryLog, request: Request, time_us: int) -> list[Write]:
@@ -104,23 +110,23 @@ class RestatedRequests:
                 self._replaced |= self._keys.intersection(overwritten)
         return request.number <= self._logged or self._scan.seq >= self._log.last
 
-    def is_replaced(self, request: Request, unlogged: Keys) -> bool:
-        """Return whether another blind overwrite was executed on a restated value, and not compared with this one."""
-        log, keys, earliest_us = self._log, _keys_of(request), _acknowledgement(request).earliest_us
+    def replaced(self, request: Request, unlogged: Keys) -> set[bytes]:
+        """Return the keys whose restated values another blind overwrite has replaced without a comparison."""
+        log, keys, earliest_us = self._log, _keys_of(request), _acknowledgement(self._origin, request).earliest_us
         if not self.has(request.number):
-            return False
+            return set()
         # If a dropped entry had had this request, each of its rows would have at least its time.
         self._is_certain |= request.since + 1 >= log.first or bool(_not_written_since(log, request, earliest_us))
-        rows = log.changes.get(keys).values() if self._restated_from < log.first else ()
-        is_in_table = any(one.blind_origin and one.seq > self._restated_from for one in rows)
-        return self._is_certain and bool(is_in_table or keys & self._replaced or unlogged.among(list(keys)))
+        rows = log.changes.get(keys).items() if self._restated_from < log.first else ()
+        in_table = {key for key, one in rows if one.blind_origin and one.seq > self._restated_from}
+        return in_table.union(keys & self._replaced, filter(unlogged.has, keys)) if self._is_certain else set()
 
 
 class UnloggedOverwrites:
     """Valid for one term."""
 
-    def __init__(self, copy: LocalCopy, *, is_isolated: bool) -> None:
-        self._copy = copy
+    def __init__(self, copy: LocalCopy, executor: Executor, overwrites: Overwrites, *, is_isolated: bool) -> None:
+        self._copy, self._executor, self._overwrites = copy, executor, overwrites
         self._is_isolated = is_isolated
         self._numbers: dict[int, range] = {}  # by origin
         self._restated: dict[int, RestatedRequests] = {}
@@ -139,34 +145,52 @@ class UnloggedOverwrites:
         copy, origin = self._copy, asked.origin
         if asked.request.kind != BLIND:
             return False
-        if not self._is_isolated or (copy.has_position and not copy.dirty):
-            return self._restated[origin].is_replaced(asked.request, unlogged)
+        if self._has_restated():
+            return bool(self._restated[origin].replaced(asked.request, unlogged))
         if origin not in self._numbers:
             logged = yield from self._last_logged(origin, min(asked.request.since, copy.commit))
             self._numbers[origin] = range(0) if logged is None else range(logged + 1, copy.origins.get(origin, 0) + 1)
         return asked.request.number in self._numbers[origin]
 
-    def remove(self, asked: Asked) -> None:
-        self._restated[asked.origin].remove(asked.request.number)
-        if numbers := self._numbers.get(asked.origin):
-            self._numbers[asked.origin] = range(max(asked.request.number + 1, numbers.start), numbers.stop)
+    def _has_restated(self) -> bool:
+        return not self._is_isolated or (self._copy.has_position and not self._copy.dirty)
 
-    def source_of(self, origin: int) -> int:
-        """Return the source for `to_keep`. A hand-over must not repeat what a committed value has."""
-        return AT_ONE if self._restated[origin].seq > self._copy.commit else AT_QUORUM
+    def repeat(self, batch: Batch, asked: Asked, add_blind: Callable[[Batch, int, Request], bool]) -> bool:
+        """Take a request for which `has` holds. Return False if `add_blind` must read the log first.
 
-    def to_keep(self, asked: Asked) -> list[Write]:
-        """Return what the log needs of a request that comes again. These writes execute nothing."""
-        log, origin, request = self._copy.log, asked.origin, asked.request
-        if request.kind != BLIND or request.number > self._copy.origins.get(origin, 0):
-            return []
-        if not self._restated[origin].has(request.number):
-            return []
-        self.remove(asked)
-        writes = request.payload
-        if request.since + 1 < log.first:  # a dropped entry may have had it, and a hand-over must undo no later write
-            writes = _not_written_since(log, request, _acknowledgement(request).likely_us)
-        return [(CANCELLED, 0, (), b"", pack(writes), 0)] if writes else []
+        A committed value may have the effects of later requests too, so only the replaced keys are written.
+        Until the commit, a hand-over needs the request in one operation.
+        """
+        origin, request, restated = asked.origin, asked.request, self._restated[asked.origin]
+        is_committed = self._has_restated() and restated.seq <= self._copy.commit
+        keys = restated.replaced(request, batch.journal) if is_committed else _keys_of(request)
+        if not add_blind(batch, origin, _part_of(request, keys)):
+            return False
+        self.keep(batch, origin, _part_of(request, _keys_of(request) - keys))
+        self._remove(origin, request.number)
+        return True
+
+    def _remove(self, origin: int, number: int) -> None:
+        self._restated[origin].remove(number)
+        if numbers := self._numbers.get(origin):
+            self._numbers[origin] = range(max(number + 1, numbers.start), numbers.stop)
+
+    def keep(self, batch: Batch, origin: int, request: Request) -> bool:
+        """Add what the log needs of a request that comes again, and execute nothing. Return whether it needs any."""
+        copy, number = self._copy, request.number
+        if request.kind != BLIND or number > copy.origins.get(origin, 0) or not self._restated[origin].has(number):
+            return False
+        self._remove(origin, number)
+        writes, acknowledged = request.payload, _acknowledgement(origin, request)
+        if request.since + 1 < copy.log.first:  # a dropped entry may have had it; a hand-over must undo no later write
+            writes = _not_written_since(copy.log, request, acknowledged.likely_us)
+        if not writes:
+            return False
+        source = AT_ONE if self._restated[origin].seq > copy.commit else AT_QUORUM  # only the former is handed over
+        work = self._executor.prepare_writes([(CANCELLED, 0, (), b"", pack(writes), 0)])
+        batch.add(work, origin, number, request.timestamp, BLIND_REPLY, source)
+        self._overwrites.note_kept(sorted(_keys_of(request)), acknowledged)
+        return True
 
     def _last_logged(self, origin: int, since: int) -> Job[int | None]:
         """Return the origin's highest number behind entry `since`, or None if the log cannot tell.

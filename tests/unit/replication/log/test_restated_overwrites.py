@@ -127,3 +127,30 @@ def test_other_writes_go_on_while_the_log_is_read_for_a_restated_set():
     assert ask(leader, "INCR", "n") == 102
     leader.world.run(1)
     assert lengths[0] < lengths[-1]
+
+
+def test_a_restated_set_is_executed_again_only_for_its_replaced_keys():
+    world = started()
+    leader, follower, other = leader_first(world)
+    ask(leader, "INCR", "n")
+    world.run(1)
+    world.cut |= {(leader.member, one.member) for one in (follower, other)}
+    leader.pause_store(True)
+    assert ask(leader, "SET", "longest log", 1) == b"OK"
+    for command in (b"SET k 10", b"SET j 10", b"INCR j"):
+        send(follower, command.split(), "DC_ONE", lambda *_: None)
+    world.run(0.01)
+    leader.pause_store(False)
+    assert world.run(1, lambda: stored(leader, "j") == b"11", every_us=0)
+    for machine in world.machines.values():
+        machine.kill()
+    world.run(0.1)
+    world.cut.clear()
+    leader.start()
+    other.start()
+    world.run(4)
+    assert ask(leader, "INCR", "j") == 12
+    assert ask(leader, "SET", "k", 20) == b"OK"
+    follower.start()
+    world.run(4)
+    assert {(stored(one, "k"), stored(one, "j")) for one in world.machines.values()} == {(b"20", b"12")}
