@@ -3,6 +3,7 @@
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
     0 (4) | "begun"                          the segment (8) of the last checkpoint that was begun
+    0 (4) | "batch" | number (8)             nothing: see engines/leveldb.py
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
     PARTS + space (4) | a hash (16)          the same, for a part of a large hash; it has no key and no expiry
     255 | expiry (8) | a row of a key        nothing: the list of expiries
@@ -33,6 +34,7 @@ DATABASES: Final = 16
 STATE_ROW: Final = bytes(4) + b"state"
 BEGUN_ROW: Final = bytes(4) + b"begun"
 CLUSTER_ROW: Final = bytes(4) + b"cluster"  # only in MySQL
+BATCHES: Final = bytes(4) + b"batch"  # only in LevelDB
 PARTS: Final = 1 << 30  # above every space
 EXPIRIES: Final = b"\xff"
 ROW_BYTES: Final = 20

@@ -4,6 +4,7 @@ import contextlib
 import importlib
 import os
 import random
+import shutil
 
 import pytest
 
@@ -87,3 +88,30 @@ def test_every_flipped_bit_of_the_state_is_found():
         changed = (int.from_bytes(packed) ^ 1 << bit).to_bytes(len(packed))
         with pytest.raises(layout.Damaged):
             layout.State.of(changed)
+
+
+@pytest.mark.parametrize("options", ["leveldb"], indirect=True)
+@pytest.mark.parametrize("rows_in_copy", [0, 1, 2])
+def test_an_old_copy_among_newer_files_is_damage(options, rows_in_copy, tmp_path):
+    for number, change in enumerate(list(ROWS.items())[:4]):
+        with opened(options) as engine:
+            if number == rows_in_copy:
+                shutil.copytree(options.engine_directory, tmp_path / "copy")
+            engine.write([change])
+    shutil.copytree(tmp_path / "copy", options.engine_directory, dirs_exist_ok=True)
+    for _ in range(2):  # the first start rewrites the manifest
+        with pytest.raises(layout.Damaged, match="different moments"):
+            CheckedEngine(options)
+
+
+@pytest.mark.parametrize("options", ["leveldb"], indirect=True)
+def test_a_truncated_manifest_is_damage(options):
+    with opened(options) as engine:
+        engine.write(ROWS.items())
+        (manifest,) = options.engine_directory.glob("MANIFEST-*")
+        size_bytes = manifest.stat().st_size
+        engine.compact()
+        engine.write([layout.begun(2)])
+    os.truncate(manifest, size_bytes + 3)
+    with pytest.raises(layout.Damaged, match="different moments"):
+        CheckedEngine(options)
