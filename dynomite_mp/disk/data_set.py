@@ -163,6 +163,8 @@ class DataSet:
         """
         directory, state = self.options.directory, self.state
         if state.segment:
+            if self._has_later_journal():
+                self._refuse_if_alone("the engine's files are older than their journal", "delete the files journal.*")
             self._is_another(f"the journal of the engine's records is not in {directory}")
             if self._begun is None or self._begun > state.segment:
                 log.error("the engine may hold only a part of its last checkpoint; a replica needs a full sync")
@@ -180,6 +182,19 @@ class DataSet:
         begun.sync()
         self.engine.write([layout.begun(state.segment), (layout.STATE_ROW, state.packed())])
         return begun.number, begun.size_bytes
+
+    def _has_later_journal(self) -> bool:
+        """Return whether the journal of this data set begins behind the engine's state, so that writes are missing."""
+        directory = self.options.directory
+        first = min(journal.segments_in(directory), default=0)
+        if first <= self.state.segment:
+            return False
+        try:
+            frame, _ = next(journal.frames_of(journal.segment_path(directory, first)), (b"", 0))
+        except journal.Damaged:
+            return True
+        states = (State.of(content) for tag, content in layout.notes_in(frame) if tag == layout.NOTE_STATE)
+        return any(one.identity == self.state.identity for one in states)
 
     def _tally(self, space: int) -> list[int]:
         tally = [0] * 4

@@ -60,6 +60,8 @@ class Opened:
                     else:
                         batch.put(row, value)
             self._last_batch += 1
+            if self._last_batch == 1:  # in a log file, number 0 would hide a gap in the writes of an earlier release
+                self._db.compact_range(start=previous, stop=own)
 
     def compact(self) -> None:
         self._db.compact_range(start=b"\0", stop=b"\xff\xff")

@@ -132,6 +132,17 @@ def test_a_lone_disk_store_refuses_a_damaged_engine_and_moves_nothing(nodes: Nod
     assert not kept(node) and file_of(node, "journal.*")
 
 
+def test_a_lone_disk_store_refuses_an_engine_that_is_older_than_its_journal(nodes: Nodes) -> None:
+    node = nodes.start(datastore_engine="lmdb")
+    node.stop()
+    older = (path := file_of(node, "lmdb/data.mdb")).read_bytes()
+    store_amount(node.start())
+    node.stop()
+    path.write_bytes(older)
+    assert node.start(wait=False).wait() == 4 and not kept(node)
+    assert "older than their journal" in node.log()
+
+
 def allow_dropping(node: Node) -> None:
     node.conf["datastore_drop_damaged_keys"] = True
     node.write_conf()

@@ -107,11 +107,30 @@ def test_an_old_copy_among_newer_files_is_damage(options, rows_in_copy, tmp_path
 @pytest.mark.parametrize("options", ["leveldb"], indirect=True)
 def test_a_truncated_manifest_is_damage(options):
     with opened(options) as engine:
+        engine.write([layout.begun(1)])  # the first batch goes into a table at once
         engine.write(ROWS.items())
         (manifest,) = options.engine_directory.glob("MANIFEST-*")
         size_bytes = manifest.stat().st_size
         engine.compact()
         engine.write([layout.begun(2)])
     os.truncate(manifest, size_bytes + 3)
+    with pytest.raises(layout.Damaged, match="different moments|missing files"):
+        CheckedEngine(options)
+
+
+@pytest.mark.parametrize("options", ["leveldb"], indirect=True)
+def test_a_gap_in_the_writes_of_an_earlier_release_is_damage(options, tmp_path):
+    def write_unnumbered(row):
+        with pytest.importorskip("plyvel").DB(str(options.engine_directory)) as db:
+            db.put(row, b"")
+
+    with opened(options):
+        pass
+    shutil.copytree(options.engine_directory, tmp_path / "copy")
+    write_unnumbered(b"in the gap")
+    with opened(options) as engine:
+        for segment in 1, 2:
+            engine.write([layout.begun(segment)])
+    shutil.copytree(tmp_path / "copy", options.engine_directory, dirs_exist_ok=True)
     with pytest.raises(layout.Damaged, match="different moments"):
         CheckedEngine(options)
