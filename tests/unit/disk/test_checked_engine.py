@@ -111,10 +111,10 @@ def test_a_truncated_manifest_is_damage(options):
         engine.write(ROWS.items())
         (manifest,) = options.engine_directory.glob("MANIFEST-*")
         size_bytes = manifest.stat().st_size
-        engine.compact()
+        engine._engine._db.compact_range(start=b"\xff", stop=b"\xff")  # a new table, and none is deleted
         engine.write([layout.begun(2)])
     os.truncate(manifest, size_bytes + 3)
-    with pytest.raises(layout.Damaged, match="different moments|missing files"):
+    with pytest.raises(layout.Damaged, match="different moments"):
         CheckedEngine(options)
 
 
