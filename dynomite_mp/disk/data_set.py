@@ -187,14 +187,15 @@ class DataSet:
         """Return whether the journal of this data set begins behind the engine's state, so that writes are missing."""
         directory = self.options.directory
         first = min(journal.segments_in(directory), default=0)
-        if first <= self.state.segment:
+        if first <= self.state.segment or self.options.engine == "mysql":  # an SQL dump is restored without a journal
             return False
         try:
             frame, _ = next(journal.frames_of(journal.segment_path(directory, first)), (b"", 0))
         except journal.Damaged:
             return True
         states = (State.of(content) for tag, content in layout.notes_in(frame) if tag == layout.NOTE_STATE)
-        return any(one.identity == self.state.identity for one in states)
+        is_next = first == self.state.segment + 1  # with another identity, it is from an interrupted `_begin_journal`
+        return any(one.identity == self.state.identity if is_next else one.seed == self.state.seed for one in states)
 
     def _tally(self, space: int) -> list[int]:
         tally = [0] * 4
