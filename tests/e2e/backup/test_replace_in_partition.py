@@ -32,8 +32,8 @@ def test_a_partitioned_node_replaces_no_keys(tmp_path, monkeypatch):
             rest(isolated, f"/peer/down/{node.host}")
         wait_for(lambda: reached(isolated) == 1, 30)
         restore = "restore", tmp_path, "--replace", "--consistency", "dc_one"
+        succeeds(*restore, *at(majority[0]))  # first, because a reply of an isolated leader would block it
         assert "--replace would leave" in fails(*restore, *at(isolated))
-        succeeds(*restore, *at(majority[0]))
         access = Access([admin_port(load(str(majority[0].conf_path)))])
         with closing(open_target(Cluster(access), "DC_ONE", Progress())) as target:
             for node in majority:
