@@ -266,7 +266,7 @@ inline campaign(are_counted) {
         if
         :: outcome && (me.is_member || IS_NEW(me)) ->
             elections++;
-            skips = (outcome != CLEAN && me.lost && SKIP_EPOCHS) || (outcome == UNCLEAN && MAY_REPEAT_EPOCH(present));
+            skips = SKIP_EPOCHS && ((outcome != CLEAN && me.lost) || (outcome == UNCLEAN && MAY_REPEAT_EPOCH(present)));
             highest = highest + (skips -> FENCE_EPOCHS : 1);
             collect_votes(asked);
             printf("%d hears the set %d, stands in epoch %d, and the set %d votes\n", self, seen, me.epoch, present);
