@@ -4,11 +4,12 @@
     none             none, or a later segment            is new; a node without replicas refuses it if it has a journal
     of segment N     from N on                           is complete, unless the machine or disk failed before a sync
     of segment N     none, another one's, or after N     is what the engine has; its keys are counted again
-    N, a part of M   ends before M                       is the same, and has no valid position (partial_checkpoint.py)
+    N, a part of M   does not reach that M               is the same, and has no valid position (partial_checkpoint.py)
 
 Invariants:
 - The data set keeps its identity if and only if it has every acknowledged write.
 - A stored position describes the records exactly, or calls for a full sync.
+- A segment is replayed only onto the checkpoint at which it began. Their random id shows that.
 - Parts of the journal that are not replayed are kept (checked_files.py). A node without replicas gives up only a tail.
 """
 
@@ -50,9 +51,10 @@ class DataSet:
         ownership.claim(self.engine, options, self.state)
         dropped = damaged_keys.drop_rows(self.engine, self.state) if options.drops_damaged_keys else []
         (begun,) = self.engine.get([layout.BEGUN_ROW])
-        self._begun = None if begun is None else int.from_bytes(begun, "little")  # earlier releases have none
+        self._begun = None if begun is None else int.from_bytes(begun[:8], "little")  # earlier releases have none
+        self._checkpoints = {b"", self.state.checkpoint}  # those that the replay has passed
         place = self._replay(replay)
-        if place is None or self.state.segment < (self._begun or 0):
+        if place is None or self.state.segment < (self._begun or 0) or (begun or b"")[8:] not in self._checkpoints:
             replay = self._start_from_engine()
             place = self._begin_journal()
         if dropped:
@@ -101,12 +103,16 @@ class DataSet:
     def _replay(self, replay: Replay) -> tuple[int, int] | None:
         """Replay the journal. Return the segment and the offset at which writing continues, or None if none fits."""
         directory, number = self.options.directory, self.state.segment
-        if not (end := self._replay_segment(number, replay, is_first=True)):
+        first = self._first_state(number)
+        if first and first.identity != self.state.identity:  # another node may have used a MySQL database meanwhile
+            return None
+        if not (end := self._replay_segment(number, replay)):
             return None
         while self.state.segment > number:  # it was sealed
             number, end = number + 1, self._replay_segment(number + 1, replay)
-        for later in (other for other in journal.segments_in(directory) if other > number):
-            path, why = journal.segment_path(directory, later), f"segment {number} of the journal lacks its end"
+        last_own = number - (not end and self._is_foreign(number))
+        for later in (other for other in journal.segments_in(directory) if other > last_own):
+            path, why = journal.segment_path(directory, later), f"segment {last_own} of the journal lacks its end"
             if not self._has_lost_page_cache():  # otherwise that end was not synced yet
                 self._refuse_if_alone(why, f"move {path} away")
             self._is_another(f"{why}, so {path} is moved to {checked_files.move_away(path, directory.parent)}")
@@ -117,22 +123,28 @@ class DataSet:
             hint = f"restore a backup, or copy {self.options.directory} and give up the later writes: {way_out}"
             raise StoreError(f"{why}, and no other node has its keys", hint)
 
-    def _replay_segment(self, number: int, replay: Replay, *, is_first: bool = False) -> int:
-        """Apply one segment. Return where its last whole frame ends, or 0 if it does not belong to the engine's data.
-
-        The first segment must also have the engine's identity: another node may have used a MySQL database meanwhile.
-        """
-        path, end = journal.segment_path(self.options.directory, number), 0
+    def _first_state(self, number: int) -> State | None:
+        """Return the state with which a segment begins. The replay reports a damaged one."""
+        path = journal.segment_path(self.options.directory, number)
         try:
-            for frame, end_of_frame in journal.frames_of(path) if path.exists() else ():
-                notes = list(layout.notes_in(frame))
-                states = (State.of(content) for tag, content in notes if tag == layout.NOTE_STATE)
-                if not end and any(
-                    state.seed != self.state.seed or (is_first and state.identity != self.state.identity)
-                    for state in states
-                ):
-                    break
-                self._apply(notes, replay)
+            frame, _ = next(journal.frames_of(path), (b"", 0)) if path.exists() else (b"", 0)
+        except journal.Damaged:
+            return None
+        return next((State.of(content) for tag, content in layout.notes_in(frame) if tag == layout.NOTE_STATE), None)
+
+    def _is_foreign(self, number: int) -> bool:
+        """Return whether a segment began at other records than the present ones."""
+        first = self._first_state(number)
+        return first is not None and (first.seed, first.checkpoint) != (self.state.seed, self.state.checkpoint)
+
+    def _replay_segment(self, number: int, replay: Replay) -> int:
+        """Apply one segment. Return where its last whole frame ends, or 0 if it does not belong to the records."""
+        path, end = journal.segment_path(self.options.directory, number), 0
+        if not path.exists() or self._is_foreign(number):
+            return 0
+        try:
+            for frame, end_of_frame in journal.frames_of(path):
+                self._apply(list(layout.notes_in(frame)), replay)
                 end = end_of_frame
         except journal.Damaged as damage:
             if not damage.is_tail:
@@ -152,6 +164,7 @@ class DataSet:
                 replay.add(content)
             else:
                 self.state = State.of(content)
+                self._checkpoints.add(self.state.checkpoint)
                 records.arrange(self.state.spaces, self.state.tallies)
                 replay.forget()
         records.take_notes()
@@ -180,22 +193,20 @@ class DataSet:
         if not begun.write(self.records.take_notes()):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         begun.sync()
-        self.engine.write([layout.begun(state.segment), (layout.STATE_ROW, state.packed())])
+        self.engine.write([layout.begun(state.segment, state.checkpoint), (layout.STATE_ROW, state.packed())])
         return begun.number, begun.size_bytes
 
     def _has_later_journal(self) -> bool:
-        """Return whether the journal of this data set begins behind the engine's state, so that writes are missing."""
-        directory = self.options.directory
-        first = min(journal.segments_in(directory), default=0)
-        if first <= self.state.segment or self.options.engine == "mysql":  # an SQL dump is restored without a journal
+        """Return whether the journal of this data set began at a checkpoint that the engine does not have."""
+        directory, state = self.options.directory, self.state
+        number = min((one for one in journal.segments_in(directory) if one >= state.segment), default=0)
+        if not number or self.options.engine == "mysql":  # an SQL dump is restored without a journal
             return False
-        try:
-            frame, _ = next(journal.frames_of(journal.segment_path(directory, first)), (b"", 0))
-        except journal.Damaged:
-            return True
-        states = (State.of(content) for tag, content in layout.notes_in(frame) if tag == layout.NOTE_STATE)
-        is_next = first == self.state.segment + 1  # with another identity, it is from an interrupted `_begin_journal`
-        return any(one.identity == self.state.identity if is_next else one.seed == self.state.seed for one in states)
+        if (first := self._first_state(number)) is None:
+            return number > state.segment and journal.is_damaged(journal.segment_path(directory, number))
+        if number == state.segment or (number == state.segment + 1 and first.identity != state.identity):
+            return first.seed == state.seed and self._is_foreign(number)  # an interrupted `_begin_journal` keeps the id
+        return first.seed == state.seed
 
     def _tally(self, space: int) -> list[int]:
         tally = [0] * 4

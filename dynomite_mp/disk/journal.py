@@ -80,6 +80,14 @@ def frames_of(path: Path) -> Iterator[tuple[bytes, int]]:
     raise Damaged(path, end, is_tail=False)
 
 
+def is_damaged(path: Path) -> bool:
+    try:
+        deque(frames_of(path), maxlen=0)
+    except Damaged:
+        return True
+    return False
+
+
 class Journal:
     """Appends to segment `number` from offset `size_bytes`. Any thread may call `sync` and `drop_before`."""
 

@@ -2,7 +2,7 @@
 
     row                                      value
     0 (4) | "state"                          State, as of the last checkpoint that was written to its end
-    0 (4) | "begun"                          the segment (8) of the last checkpoint that was begun
+    0 (4) | "begun"                          the segment (8) and the id of the last checkpoint that was begun
     0 (4) | "batch" | number (8)             nothing: see engines/leveldb.py
     space (4) | hash of a key (16)           kind (1) | expiry in ms, or 0 (8) | size of the key (4) | key | value
     PARTS + space (4) | a hash (16)          the same, for a part of a large hash; it has no key and no expiry
@@ -97,6 +97,8 @@ class State:
     functions: bytes = b""
     has_old_values: bool = False
     """The engine may have values of format 1 or 2, which have no checksums."""
+    checkpoint: bytes = b""
+    """The random id of the last checkpoint. After a restore of older files, segment numbers are used again."""
     format: int = FORMAT
 
     @classmethod
@@ -139,9 +141,9 @@ def value_bytes(record: bytes | None) -> int:
     return int(HASH_HEAD.unpack_from(record, HEAD.size + HEAD.unpack_from(record)[2])[2])
 
 
-def begun(segment: int) -> tuple[bytes, bytes]:
+def begun(segment: int, checkpoint: bytes = b"") -> tuple[bytes, bytes]:
     """Return the first change of a checkpoint. The engine lacks the rest while its state has an earlier segment."""
-    return BEGUN_ROW, segment.to_bytes(8, "little")
+    return BEGUN_ROW, segment.to_bytes(8, "little") + checkpoint
 
 
 def space_row(space: int, position: int = 0) -> bytes:

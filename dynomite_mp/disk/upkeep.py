@@ -11,6 +11,7 @@ Invariants: the engine gets a change only after the journal has synced it. Only 
 import contextlib
 import itertools
 import logging
+import secrets
 import shutil
 import time
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -162,7 +163,7 @@ class Upkeep:
             return
         data, records, began_s = self._data, self._records, time.monotonic()
         self.is_hurried = self._is_settling = False
-        data.state.segment += 1
+        data.state.segment, data.state.checkpoint = data.state.segment + 1, secrets.token_bytes(16)
         state = data.settle()
         data.loans.take_back(data.loans.for_fast_path())
         data.journal.write(records.take_notes())
@@ -192,7 +193,8 @@ class Upkeep:
     def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
         data.journal.sync()
-        data.engine.write(itertools.chain([layout.begun(segment)], changes, [(layout.STATE_ROW, state)]))
+        begun = layout.begun(segment, layout.State.of(state).checkpoint)
+        data.engine.write(itertools.chain([begun], changes, [(layout.STATE_ROW, state)]))
         data.journal.drop_before(segment)
 
     def _look_at_writer(self) -> None:

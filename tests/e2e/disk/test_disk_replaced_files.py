@@ -6,6 +6,7 @@ import signal
 
 import pytest
 
+from dynomite_mp.disk.journal import segments_in
 from tests.kit.load.disk_store import DiskStore, lacks
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.disk_positions import verdict, write_round
@@ -51,3 +52,30 @@ def test_the_store_ends_and_starts_from_the_position_of_the_copy(engine, how, tm
         wait_for(lambda: not store.child.alive(), 15, "the end of the store")
         assert "another program has changed" in store.log()
         assert store.start().figure("run_id") != identity and verdict(store) == "exact"
+
+
+def test_a_journal_is_not_replayed_onto_a_checkpoint_with_the_same_number_and_other_writes(tmp_path):
+    def put_back(copy, target):
+        shutil.rmtree(target)
+        shutil.copytree(tmp_path / copy, target)
+
+    def write_until(segment, value):
+        assert store.start().call("SET", "early", value) == b"OK"
+        store.checkpoint()
+        while max(segments_in(directory)) < segment:
+            store.checkpoint()
+        assert store.call("SET", "late", value) == b"OK"
+        store.end(signal.SIGKILL)
+        return max(segments_in(directory))
+
+    with DiskStore("lmdb", tmp_path / "store") as store:
+        directory, identity = store.options.directory, store.figure("run_id")
+        store.end()
+        shutil.copytree(directory, tmp_path / "common")
+        segment = write_until(10, "first")
+        shutil.copytree(store.options.engine_directory, tmp_path / "first")
+        put_back("common", directory)
+        write_until(segment, "second")
+        put_back("first", store.options.engine_directory)
+        early, late = store.start().call("MGET", "early", "late")
+        assert early == b"first" and late != b"second" and store.figure("run_id") != identity
