@@ -138,6 +138,24 @@ def test_a_replica_that_is_stuck_in_a_script_is_restarted(cluster: Cluster, at: 
         assert store.call("GET", "k") == b"whole"
 
 
+def test_a_stuck_datastore_is_not_restarted_while_that_of_the_leader_hangs(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    wait_for(lambda: cluster.nodes[0].call("SET", "k", "whole") == b"OK", 30, "a write")
+    cluster.wait_equal()
+    leader = cluster.leader_of(b"k")
+    followers = {node.pid_of("datastore"): node for node in cluster.nodes if node is not leader}
+    for node in followers.values():
+        with node.store() as store:
+            assert store.call("CONFIG", "SET", "lua-time-limit", 100) == b"OK"
+            store.send("EVAL_RO", "while true do end", 0)
+    os.kill(pid := leader.pid_of("datastore"), signal.SIGSTOP)
+    try:
+        wait_for(lambda: any("a stuck script was ended" in node.log() for node in followers.values()), 30, "a kill")
+        assert any(map(psutil.pid_exists, followers))
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
 def test_a_shard_recovers_from_an_endless_read_at_every_replica(cluster: Cluster) -> None:
     cluster.wait_leading()
     wait_for(lambda: cluster.nodes[0].call("SET", "k", "whole") == b"OK", 30, "a write")

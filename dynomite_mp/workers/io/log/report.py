@@ -12,6 +12,7 @@ from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import place_in
 
+AWAITS_SUCCESSOR: Final = "it leads only until another replica can, because it stops or has a fault; see its status"
 WITHOUT_LOG: Final = "it is connected and sends no heartbeat; check that it has `replication: log` too"
 
 
@@ -29,7 +30,7 @@ def replica_rows(
         lags = {member: (entries, ms) for member, entries, ms in leader.lags} if leader else {}
         for member in sorted(shard.members):
             status = statuses.get(member)
-            trouble = node.replicas[shard.name].trouble if member == me else ""
+            trouble = node.replicas[shard.name].trouble if member == me else _trouble_in(status)
             if skew_us := skews.get(member, 0):
                 trouble = f"its clock differs from this node's by {abs(skew_us) / 1e6:.1f} s"
             trouble = WITHOUT_LOG if member in strangers else trouble
@@ -37,6 +38,12 @@ def replica_rows(
             epoch = status.epoch if status else 0
             rows.append(ReplicaRow(shard.name, addresses[member], role, epoch, *lags.get(member, (0, 0)), trouble))
     return tuple(rows)
+
+
+def _trouble_in(status: Status | None) -> str:
+    """A leader whose datastore hangs keeps its role while no replica can replace it."""
+    is_unfit = status is not None and status.role is Role.LEADER and status.is_open and not status.can_lead
+    return AWAITS_SUCCESSOR if is_unfit else ""
 
 
 def node_id_of(member: str) -> str:
