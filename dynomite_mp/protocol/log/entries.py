@@ -116,6 +116,10 @@ def is_kept(write: Write) -> bool:
     return write[KIND] == CANCELLED and not write[KEYS]
 
 
+def as_kept(writes: Sequence[Write]) -> list[Write]:
+    return [(CANCELLED, 0, (), b"", pack(writes), 0)] if writes else []
+
+
 def kept_in(write: Write) -> bytes:
     """Return the packed writes of a write for which `is_kept` holds."""
     return write[EXPECTED].removeprefix(KEPT)

@@ -28,7 +28,7 @@ cdef class Unanswered:
 @cython.final
 cdef class Batch:
     cdef public object started_us, entry, arrivals
-    cdef public list works, heads, asked, ends, answers, messages, notes
+    cdef public list works, heads, asked, ends, answers, messages, notes, overwrites
     cdef public dict origins, wanted
     cdef public Keys journal
     cdef public Asked last_remote

@@ -9,6 +9,7 @@ from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.protocol.log.slices import Keys, as_writes
 from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.restated_overwrites import Overwritten
 
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
@@ -49,6 +50,7 @@ class Batch:
         self.answers: list[Answer] = []
         self.origins: dict[int, int] = {}
         self.journal = Keys()
+        self.overwrites: list[Overwritten] = []
         self.wanted: dict[int, list[bytes]] = {}
         """By the number of a merged request: the keys whose whole values its sender is to send."""
         self.has_commands = False

@@ -10,7 +10,7 @@ Invariants:
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -25,7 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     RESTATE,
     Entry,
     Operation,
-    Write,
+    as_kept,
     entry_of,
 )
 from dynomite_mp.protocol.log.messages import (
@@ -53,11 +53,12 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, missed_by
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
+from dynomite_mp.replication.log.restated_overwrites import as_reply
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.slow_requests import SlowRequests, log_results
 from dynomite_mp.replication.log.unlogged_overwrites import UnloggedOverwrites
@@ -79,10 +80,8 @@ class Batches:
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
         self._began_us = env.host.wall_us()
-        self._overwrites = Overwrites(copy.log, self._began_us)
-        self._unlogged = UnloggedOverwrites(
-            copy, self._executor, self._overwrites, is_isolated=role_of(term) is Role.ISOLATED_LEADER
-        )
+        self._overwrites = Overwrites(copy.log, self._began_us, copy.unlogged)
+        self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
@@ -134,7 +133,8 @@ class Batches:
         keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
         writes = [(RESTATE, *write[1:]) for write in values]
-        operations: list[Operation] = [(0, 0, batch.started_us, None, writes, AT_QUORUM)] if writes else []
+        times = as_reply(copy.unlogged)
+        operations: list[Operation] = [(0, 0, batch.started_us, times, writes, AT_QUORUM)] if writes or times else []
         if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
             operations.append((0, 0, batch.started_us, None, value_requests, AT_QUORUM))
         keys += notes
@@ -154,10 +154,9 @@ class Batches:
         self.running, first = batch, self.waiting[0]
         while (asked := self._take_requests(batch, first)) is not None:
             is_new = asked.request.number > self._copy.origins.get(asked.origin, 0)
-            is_known = is_new or self._unlogged.read_some(asked, self.waiting)
-            is_unlogged = is_known and not is_new and (yield from self._unlogged.has(asked, batch.journal))
+            is_unlogged = not is_new and (yield from self._unlogged.has(asked.origin, asked.request))
             is_due = asked.request.kind >= BLIND and (is_new or is_unlogged)
-            if not is_known or (is_due and not self._has_read_log(asked.origin, asked.request)):
+            if is_due and not self._has_read_log(asked.origin, asked.request):
                 self._postpone(asked.origin)
                 yield from self._copy.datastore.pause()
                 break
@@ -168,7 +167,8 @@ class Batches:
                 break  # every write of the linked keys must be in the log
             if not is_unlogged:
                 yield from self._add_other(batch, self._pop())
-            elif self._unlogged.repeat(batch, asked, self._add_blind):
+            elif self._add_blind(batch, asked.origin, asked.request):
+                self._unlogged.remove(asked.origin, asked.request.number)
                 batch.end_request(self._pop())
         yield from self._run(batch)
         if first.request.kind == REMOTE:  # clients wait for one merge, however many datacenters send
@@ -239,9 +239,6 @@ class Batches:
             batch.origins[origin] = max(number, copy.origins.get(origin, 0))
             batch.answers.append(Answer(asked, request.level, pack([stored])))
             return
-        if self._unlogged.keep(batch, origin, request):
-            batch.end_request(asked)
-            return
         if number <= copy.origins.get(origin, 0):
             reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, request.since))
             batch.answers.append(Answer(asked, _level_of(request, self._stored.needs_majority(origin, number)), reply))
@@ -274,11 +271,9 @@ class Batches:
         if request.kind != BLIND or self._is_recent(origin, request):
             return True
         missed = self._missed.get(origin)
-        if missed is None or not missed.covers(request.since, _keys_of(request.payload)):
+        if missed is None or not missed.covers(request):
             outbox = [one.request for one in self.waiting if one.origin == origin and one.request.kind == BLIND]
-            keys = _keys_of(write for one in outbox for write in one.payload)
-            oldest = min(one.since for one in outbox)
-            missed = self._missed[origin] = MissedWrites(self._copy, oldest, keys, self._began_us)
+            missed = self._missed[origin] = missed_by(outbox, self._copy, self._began_us)
         return missed.read_some()
 
     def _is_recent(self, origin: int, blind: Request) -> bool:
@@ -311,7 +306,9 @@ class Batches:
         else:
             batch.add(work, origin, request.number, batch.started_us, None, source)
         batch.has_commands |= not work.is_overwrite
-        self._overwrites.note(work.keys if work.is_overwrite else work.overwritten, batch.started_us, origin, False)
+        if overwritten := work.keys if work.is_overwrite else work.overwritten:
+            self._overwrites.note(overwritten, batch.started_us, origin, False)
+            batch.overwrites.append((origin, batch.started_us, False, overwritten))
 
     def _isolated_clock(self, batch: Batch) -> int:
         """Clocks rise within a log, also if another datacenter's clock is ahead."""
@@ -330,8 +327,10 @@ class Batches:
                 return False
         else:
             self._renamed.pop(origin, None)
-            losing |= missed.outdated(writes, acknowledged, self._env)
-            if has_links := missed.are_linked(writes) and missed.is_complete(acknowledged):
+            dropped = missed.outdated(writes, acknowledged, self._env)
+            writes = [write for write in writes if write[KEYS][0] not in dropped]
+            losing |= dropped | missed.overwritten(work.keys, acknowledged)
+            if has_links := missed.are_linked(writes):
                 later = self._later.through_links(work.keys, acknowledged, missed)
             else:
                 later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
@@ -341,7 +340,9 @@ class Batches:
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         written = work.keys
-        if losing or later:
+        if request.number <= self._copy.origins.get(origin, 0) and self._unlogged.are_restated:
+            work, written = self._executor.prepare_writes(as_kept(writes)), []
+        elif losing or later:
             work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         for one in later:  # the next late overwrite must find this one before the writes that have overtaken both
@@ -349,6 +350,7 @@ class Batches:
                 timestamp = min(timestamp, one.started_us - 1)
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)
+        batch.overwrites.append((origin, timestamp, True, written))
         return True
 
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
@@ -403,7 +405,7 @@ class Batches:
                 batch.arrivals.note_missing(copy.missing)
             elif copy.missing.keys:
                 copy.missing.remove(batch.journal)
-            record = copy.record(self._term, copy.log.last + 1, batch.journal, origins)
+            record = copy.record(self._term, copy.log.last + 1, batch.journal, origins, None, batch.overwrites)
         elif not batch.works:
             return
         began_us = env.monotonic_us()
@@ -494,7 +496,3 @@ def _level_of(request: Request, needs_majority: bool) -> int:
 
 def _acknowledgement(origin: int, blind: Request) -> Acknowledgement:
     return Acknowledgement(origin, blind.since, blind.timestamp, blind.protocol)
-
-
-def _keys_of(writes: Iterable[Write]) -> Iterator[bytes]:
-    return (key for write in writes for key in write[KEYS])

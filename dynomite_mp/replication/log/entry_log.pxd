@@ -2,9 +2,10 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from dynomite_mp.protocol.log.slices cimport Writes
+from dynomite_mp.protocol.log.slices cimport Writes, as_writes
 
 cpdef bint may_write_any_key(entry) except -1
+cpdef list overwrites_in(entries)
 
 
 @cython.final

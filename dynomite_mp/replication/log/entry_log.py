@@ -44,20 +44,20 @@ from dynomite_mp.protocol.log.entries import (
     unkept,
 )
 from dynomite_mp.protocol.log.messages import Role, role_of
-from dynomite_mp.protocol.log.slices import Writes
+from dynomite_mp.protocol.log.slices import Writes, as_writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.ports import Change, Changes, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
+from dynomite_mp.replication.log.restated_overwrites import BLIND_REPLY as BLIND_REPLY
+from dynomite_mp.replication.log.restated_overwrites import Overwritten, in_reply, restated_in
 
 log = logging.getLogger("dynomite_mp.io")
 
 Terms = list[tuple[int, int]]
 """Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
-BLIND_REPLY: Final = b""
-"""The stored reply of a blind overwrite."""
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
@@ -82,6 +82,17 @@ def may_write_any_key(entry: Entry) -> bool:
     return False
 
 
+def overwrites_in(entries: Sequence[Entry]) -> list[Overwritten]:
+    found: list[Overwritten] = []
+    for entry in entries:
+        for origin, _, timestamp, reply, writes, _ in entry.operations:
+            if keys := as_writes(writes).keys_of(OVERWRITE):
+                found.append((origin, timestamp, reply == BLIND_REPLY, keys))
+            elif not origin:
+                found += in_reply(reply)
+    return found
+
+
 def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
     """Return the last entry of a log with these terms that can have been committed at that position.
 
@@ -101,7 +112,7 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
 
 class ChangeTable(RebasedChanges):
     """A row's timestamp is that of the key's last write. A read or an eviction neither raises nor lowers it.
-    Nor does a restated value: the log gets the acknowledged writes in it separately (unlogged_overwrites.py).
+    Nor does a restated value: its overwrites come with their own times (restated_overwrites.py).
 
     A log that is only read needs no `datastore`.
     """
@@ -129,7 +140,7 @@ class ChangeTable(RebasedChanges):
         has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
         others = {ALL_KEYS} if has_note else set(entry.absent)
         unwritten = entry.present | dict.fromkeys(entry.absent, NEW_KEY)
-        for operation in entry.operations:
+        for operation in (*entry.operations, *restated_in(entry)):
             keys: list[bytes] = []
             for write in unkept(operation[WRITES]):
                 if self._keeps_value(write, unwritten):

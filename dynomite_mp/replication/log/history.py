@@ -14,7 +14,6 @@ from typing import Final
 from dynomite_mp.datastore.interface import Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
-    CANCELLED,
     COMMAND,
     CREATE,
     DATABASE,
@@ -37,6 +36,7 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Operation,
     Write,
+    as_kept,
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
@@ -262,7 +262,7 @@ class Merge:
     ) -> tuple[list[Write], list[bytes]]:
         """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
-            return [(CANCELLED, 0, (), b"", pack(operation[WRITES]), 0)], []
+            return as_kept(operation[WRITES]), []
         if self._flushed_us and not any(self._outlives_flush(key) for one in operation[WRITES] for key in one[KEYS]):
             self._unflushed.update(key for one in operation[WRITES] if one[KIND] == MODIFY for key in one[KEYS])
             if operation[TIMESTAMP] < self._flushed_us:

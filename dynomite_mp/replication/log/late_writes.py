@@ -25,10 +25,8 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     Write,
     entry_of,
-    is_kept,
-    unkept,
 )
-from dynomite_mp.protocol.log.records import compile_constructors
+from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key, rows_about
 from dynomite_mp.replication.log.environment import Environment
@@ -36,6 +34,7 @@ from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
+from dynomite_mp.replication.log.restated_overwrites import restated_in
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -71,35 +70,36 @@ class MissedWrites:
         self._transactions: dict[bytes, list[Transaction]] = {key: [] for key in (*keys, ALL_KEYS)}
         self._linked: set[bytes] = set()  # the writes of their linked keys are noted too
         self._keys = set(self._transactions)
-        self._overwrites: dict[bytes, Overwrite] = {}
+        self._overwrites: dict[bytes, Overwrite] = {
+            key: (timestamp, origin, copy.clean + 1, is_blind)
+            for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader restates nothing
+            for key in overwritten
+        }
         self.known_us = began_us
         """The log has every write from this time on."""
 
-    def covers(self, since: int, keys: Iterable[bytes]) -> bool:
-        return since >= self.scan.since and self._keys.issuperset(keys)
+    def covers(self, request: Request) -> bool:
+        return request.since >= self.scan.since and self._keys.issuperset(one[KEYS][0] for one in request.payload)
 
     def read_some(self) -> bool:
         """Return whether it has reached the end of the log."""
         for entry in self.scan.next_entries(self._copy.log):
             times = [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
             self.known_us = min(self.known_us, max(times) or self.known_us)
+            restated = restated_in(entry)
             keys = self._transactions.keys() & entry.keys
             keys |= {ALL_KEYS} if may_write_any_key(entry) else set()
             for key in keys:
                 self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, {}))
-            for origin, _, timestamp, reply, writes, _ in entry.operations:
-                if not (keys or (writes and is_kept(writes[0]))):
-                    continue
+            for origin, _, timestamp, reply, writes, _ in (*entry.operations, *restated) if keys else restated:
                 for write in writes:
                     if self._copy.datastore.leaves_shard(write):
                         self._linked.update(keys.intersection(write[KEYS]))
                     for key, other in self._copy.datastore.linked_keys(write, self._transactions):
                         self._linked.add(key)
                         self._transactions.setdefault(other, [])
-                overwritten = (key for write in unkept(writes) if write[KIND] == OVERWRITE for key in write[KEYS])
+                overwritten = (key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
                 replaced = self._keys.intersection(overwritten)
-                if replaced and is_kept(writes[0]):  # it must hide no newer overwrite
-                    replaced = {key for key in replaced if self._overwrites.get(key, ()) < (timestamp,)}
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= self._copy.log.last
 
@@ -110,13 +110,17 @@ class MissedWrites:
     def is_complete(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.since + 1 >= self._copy.log.first
 
+    def overwritten(self, keys: Iterable[bytes], acknowledged: Acknowledgement) -> set[bytes]:
+        """Return the keys that have a newer overwrite in the log."""
+        return {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}
+
     def outdated(self, writes: Sequence[Write], acknowledged: Acknowledgement, env: Environment) -> set[bytes]:
-        """Return the keys that have a newer overwrite, or a newer write that the log no longer has.
+        """Return the keys that have a newer write that the log no longer has.
 
         If nothing tells whether a key has one, its write is set aside, and the key is returned too.
         """
         keys = [write[KEYS][0] for write in writes]
-        losing, since = {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}, acknowledged.since
+        losing, since = set[bytes](), acknowledged.since
         if self.is_complete(acknowledged):
             return losing
         rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in writes}
@@ -125,14 +129,21 @@ class MissedWrites:
             if acknowledged.loses_to(blind) or (one.seq > since and one.exact_us > acknowledged.likely_us):
                 losing.add(key)
         losing = {key for key in keys if not losing.isdisjoint(rows[key])}
-        undecided = [write for write in writes if write[KEYS][0] not in losing]
-        if undecided and since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
-            _set_aside(undecided, env)
+        if since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
+            decided = losing | self.overwritten(keys, acknowledged)
+            if undecided := [write for write in writes if write[KEYS][0] not in decided]:
+                _set_aside(undecided, env)
             return set(keys)
         return losing
 
     def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
         return chain.from_iterable(self._transactions.get(key, ()) for key in (*keys, ALL_KEYS))
+
+
+def missed_by(outbox: Sequence[Request], copy: LocalCopy, began_us: int) -> MissedWrites:
+    """One pass over the log serves all requests of an outbox."""
+    keys = (write[KEYS][0] for request in outbox for write in request.payload)
+    return MissedWrites(copy, min(request.since for request in outbox), keys, began_us)
 
 
 class LaterWrites:
@@ -165,8 +176,8 @@ class LaterWrites:
 
     def _operations(self, later: Sequence[Transaction]) -> Iterator[Operation]:
         for one in later:
-            for packed in self._copy.log.read(one.seq, 0):
-                yield from entry_of(packed).operations
+            for entry in map(entry_of, self._copy.log.read(one.seq, 0)):
+                yield from (*entry.operations, *restated_in(entry))
 
     def linked_to(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
         """Return the keys that those transactions link to one of these keys, also through other keys."""

@@ -221,6 +221,7 @@ class Leader:
             copy.dirty = {}
         yield from copy.datastore.save(copy.record(self.term, batch.entry.seq, keys, copy.origins))
         self._append(batch)
+        copy.unlogged = []
         if is_behind:  # only now may the record claim the whole log; no follower has been sent the entry yet
             assert not self._first
             copy.dirty, copy.contents = {}, Contents.EXACT

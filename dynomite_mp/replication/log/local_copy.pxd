@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t
 
 from dynomite_mp.protocol.log.packing cimport with_checksum
 from dynomite_mp.protocol.log.slices cimport Strings
-from dynomite_mp.replication.log.entry_log cimport EntryLog, may_write_any_key
+from dynomite_mp.replication.log.entry_log cimport EntryLog, may_write_any_key, overwrites_in
 
 cdef object LEADER, AHEAD, LOST
 
@@ -15,12 +15,13 @@ cdef class LocalCopy:
     cdef public EntryLog log
     cdef public object datastore, missing, ballot, contents, cluster, clock_ms, expired_ms, _remains, _ahead
     cdef public dict dirty, origins
+    cdef public list unlogged
     cdef public int64_t commit
     cdef public bint has_moved_keys
     cdef Py_ssize_t _origins_most
 
-    cpdef bytes record(self, term, int64_t seq, journal, origins, dirty=*)
-    cdef bytes _record(self, term, int64_t seq, journal, contents, dirty, origins)
+    cpdef bytes record(self, term, int64_t seq, journal, origins, dirty=*, overwrites=*)
+    cdef bytes _record(self, term, int64_t seq, journal, contents, dirty, origins, overwrites=*)
 
     @cython.locals(delta=dict)
     cpdef dict origins_with(self, deltas)

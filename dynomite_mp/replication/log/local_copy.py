@@ -34,11 +34,12 @@ from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role,
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.log.checksums import checksum_of, sealed, unsealed
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key
+from dynomite_mp.replication.log.checksums import sealed, unsealed
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
-from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, ballot_in, record_in
+from dynomite_mp.replication.log.restated_overwrites import Overwritten, last_of_each_key
+from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
 log = logging.getLogger("dynomite_mp.io")
@@ -71,6 +72,7 @@ class LocalCopy:
         self._remains = Remains.NOTHING
         self._ahead = START
         self.dirty: Dirty = {}
+        self.unlogged: list[Overwritten] = []  # executed by the datastore, and not in the log
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
         self.missing = MissingValues()
         newest = self.log.read(self.log.last, 0)
@@ -83,7 +85,7 @@ class LocalCopy:
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.has_moved_keys = False  # an entry has moved keys that it does not name
-        self.ballot = self._loaded = self._load_ballot()
+        self.ballot = self._loaded = load_ballot(name, disk, self.log, self.commit)
         self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
@@ -102,19 +104,6 @@ class LocalCopy:
                 self.store_ballot(self.ballot)
             self._disk.claim()
             self._is_claimed = True
-
-    def _load_ballot(self) -> Ballot:
-        stored = self._disk.load("ballot")
-        if ballot := ballot_in(stored):
-            return ballot
-        if not (stored or self.log.last):
-            return Ballot()
-        log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", self.name)
-        ballot = Ballot(epoch=self.log.position_at(self.log.last)[0], voted_for="?")
-        if self.log.first <= self.commit + 1 <= self.log.last:  # it may have answered those without a majority
-            origin = (1 << 40) + checksum_of(self.log.read(self.log.last, 0)[0])
-            return replace(ballot, unmerged_from=self.commit + 1, unmerged_origin=origin)
-        return ballot
 
     def _doubt(self, why: str) -> None:
         if self.ballot.remembers:
@@ -227,21 +216,23 @@ class LocalCopy:
     # ---- the record
 
     def record(
-        self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int], dirty: Dirty | None = None
-    ) -> bytes:
+        self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int], dirty: Dirty | None = None,
+        overwrites: Sequence[Overwritten] = (),
+    ) -> bytes:  # fmt: skip
         """For a transaction that takes the datastore from the end of the log to `seq`."""
-        return self._record(term, seq, journal, self.contents, dirty or self.dirty, origins)
+        return self._record(term, seq, journal, self.contents, dirty or self.dirty, origins, overwrites)
 
     def _record(
-        self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int]
-    ) -> bytes:
+        self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int],
+        overwrites: Sequence[Overwritten] = (),
+    ) -> bytes:  # fmt: skip
         ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
         base = -1 if self.ballot.is_founder else self.ballot.base
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
             self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster, self.missing.keys,
-            self.datastore.link(),
+            [*self.unlogged, *overwrites] if self.unlogged else overwrites, self.datastore.link(),
         ))  # fmt: skip
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
@@ -319,6 +310,8 @@ class LocalCopy:
                     self.contents = max(self.contents, Contents.MIXED)  # `origins` may name requests that never ran
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
+        is_ahead = ORIGINS in self.dirty or ALL_KEYS in self.dirty or self.remains is Remains.KEYS
+        self.unlogged = last_of_each_key(record.overwrites) if record is not None and is_ahead else []
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
         self.may_be_outdated |= bool(self.remains) or (record is None and self._later_logs.has_earlier)
         if self._has_other_address and self._misses_acknowledged:
@@ -435,8 +428,8 @@ class LocalCopy:
             elif not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
                 self.note_early_expiry(int(entry.keys[0].removeprefix(EXPIRED)))
         origins = self.origins_with([entry.origins for entry in entries])
-        term, seq = entries[-1][:2]
-        record = self.record(term, seq, journal, origins, stored_dirty)
+        (term, seq), overwrites = entries[-1][:2], overwrites_in(entries)
+        record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
         if applied.replaced or (applied.dirty and not applied.dirty.keys() <= self.dirty.keys()):
@@ -444,7 +437,7 @@ class LocalCopy:
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
                 self.mark_dirty((key,), since)
-            yield from self.datastore.save(self.record(term, seq, journal, origins), applied.partial)
+            yield from self.datastore.save(self.record(term, seq, journal, origins, None, overwrites), applied.partial)
         return origins
 
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
@@ -475,7 +468,7 @@ class LocalCopy:
         if self.has_position:  # the record first: an acknowledgement must not be ahead of it
             yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
-        self._ahead = self._ahead if left else START
+        self._ahead, self.unlogged = (self._ahead, self.unlogged) if left else (START, [])
         return [*refused, FUNCTIONS] if lacks_functions else refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
@@ -486,6 +479,8 @@ class LocalCopy:
             keys.update(key for entry in page for key in entry.keys)
             if any(map(may_write_any_key, page)):
                 keys.add(ALL_KEYS)
+            if len(keys) <= DIRTY_KEYS_STORED:
+                self.unlogged = last_of_each_key([*self.unlogged, *overwrites_in(page)])
             yield from self.datastore.pause()
         if seq + 1 < self.log.first:
             raise DatastoreTrouble("an entry that it has to undo is damaged", "wait for its full sync")

@@ -6,6 +6,7 @@ from typing import Final
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import BLIND_REPLY as BLIND_REPLY
 from dynomite_mp.replication.log.entry_log import EntryLog
+from dynomite_mp.replication.log.restated_overwrites import Overwritten
 
 Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""
@@ -59,10 +60,12 @@ class Period:
 
 
 class Overwrites:
-    def __init__(self, log: EntryLog, now_us: int) -> None:
+    def __init__(self, log: EntryLog, now_us: int, unlogged: Sequence[Overwritten] = ()) -> None:
         self._log = log
         self._older, self._newer = Period(log.last, now_us), Period(log.last, now_us)
         self._latest: dict[int, int] = {}  # by origin: no timestamp in the two is higher
+        for origin, timestamp, is_blind, keys in unlogged:
+            self.note(keys, timestamp, origin, is_blind)
 
     def covers(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.since >= self._older.since or acknowledged.earliest_us > self._older.since_us
@@ -74,11 +77,6 @@ class Overwrites:
             table.update(keys, len(self._newer.overwrites))
             self._newer.overwrites.append((timestamp, origin, self._log.last + 1, is_blind))
             self._latest[origin] = max(timestamp, self._latest.get(origin, 0))
-
-    def note_kept(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> None:
-        """Take blind overwrites that an earlier leader has executed. They must hide no newer one."""
-        newer = self.newer_among(keys, acknowledged)
-        self.note([key for key in keys if key not in newer], acknowledged.earliest_us, acknowledged.origin, True)
 
     def newer_among(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
         """Return the keys that have a newer overwrite, which the origin cannot have known."""

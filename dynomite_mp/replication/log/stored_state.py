@@ -1,14 +1,22 @@
 """What a replica stores beside its log: the Record in its datastore, and the Ballot in a file."""
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import astuple, dataclass, replace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
 from dynomite_mp.protocol.log.packing import with_checksum
-from dynomite_mp.replication.log.checksums import is_intact, sealed, unsealed
+from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
+from dynomite_mp.replication.log.restated_overwrites import Overwritten
+
+if TYPE_CHECKING:
+    from dynomite_mp.replication.log.entry_log import EntryLog
+    from dynomite_mp.replication.log.ports import Disk
+
+log = logging.getLogger("dynomite_mp.io")
 
 FORMAT: Final = 2
 CHECKSUM_BYTES: Final = 4
@@ -49,6 +57,8 @@ class Record(NamedTuple):
     """The `cluster_name` of the node that wrote it, which may be empty. None: unknown."""
     missing: dict[bytes, tuple[int, int]] | None = None
     """See datacenters/missing_values.py."""
+    overwrites: Sequence[Overwritten] = ()
+    """Those of that transaction and of the dirty keys; see restated_overwrites.py."""
     link: bytes = b""
     """To the record that this one replaces. datastore/position_chain.py expects it just before the checksum."""
     checksum: bytes = b""
@@ -121,6 +131,21 @@ def ballot_in(stored: bytes | None) -> Ballot | None:
     """Return None if it is missing or damaged."""
     ballot = _made(Ballot, unsealed(stored), "the ballot file")
     return ballot and replace(ballot, decision=Decision(*ballot.decision))
+
+
+def load_ballot(shard: str, disk: "Disk", entries: "EntryLog", commit: int) -> Ballot:
+    """Return the stored ballot, or one that is safe in place of a lost one."""
+    stored = disk.load("ballot")
+    if ballot := ballot_in(stored):
+        return ballot
+    if not (stored or entries.last):
+        return Ballot()
+    log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", shard)
+    ballot = Ballot(epoch=entries.position_at(entries.last)[0], voted_for="?")
+    if entries.first <= commit + 1 <= entries.last:  # it may have answered those without a majority
+        origin = (1 << 40) + checksum_of(entries.read(entries.last, 0)[0])
+        return replace(ballot, unmerged_from=commit + 1, unmerged_origin=origin)
+    return ballot
 
 
 def _made(kind: Callable[..., T], fields: tuple[Any, ...] | None, what: str) -> T | None:

@@ -102,34 +102,20 @@ def test_an_older_set_meets_a_restated_value(arrivals, overflows_before):
     assert {stored(one, "k") for one in world.machines.values()} == {b"new" if "new" in arrivals else b"old"}
 
 
-def test_other_writes_go_on_while_the_log_is_read_for_a_restated_set():
+@pytest.mark.parametrize("overflows", [False, True])
+@pytest.mark.parametrize(("command", "key", "value"), [("APPEND k er", "k", b"newer"), ("RENAME k t", "t", b"new")])
+def test_an_older_set_never_replaces_a_restated_one(command, key, value, overflows):
     leader, deliver = with_restated_value(b"SET")
-    log, lengths = replica_of(leader).copy.log, []
-    for _ in range(100):
-        ask(leader, "INCR", "n")
-    last = log.last
-
-    class OneAtATime:
-        def __init__(self, records):
-            self.records = records
-
-        def __getattr__(self, name):
-            return getattr(self.records, name)
-
-        def read(self, seq, _):
-            if seq < last:
-                lengths.append(log.last)
-            return self.records.read(seq, 0)
-
-    log._records = OneAtATime(log._records)
-    deliver["new"]()
-    assert leader.world.run(4, lambda: lengths, every_us=0)
-    assert ask(leader, "INCR", "n") == 102
-    leader.world.run(1)
-    assert lengths[0] < lengths[-1]
+    ask(leader, *command.split())
+    for name in ("old", "new"):
+        deliver[name]()
+        leader.world.run(4)
+        assert stored(leader, key) == value
+        if overflows:
+            overflow(replica_of(leader).copy.log)
 
 
-def test_a_restated_set_is_executed_again_only_for_its_replaced_keys():
+def test_a_restated_set_is_not_executed_again():
     world = started()
     leader, follower, other = leader_first(world)
     ask(leader, "INCR", "n")
