@@ -29,7 +29,7 @@ from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
-from dynomite_mp.disk.replayable import loadable, replayable
+from dynomite_mp.disk.replayable import before_field_deadlines, loadable, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
@@ -95,7 +95,8 @@ class Replay:
         self._steps += [SELECT[database], loadable(commands)]
 
     def requests(self, versions: Versions) -> list[bytes]:
-        return [step if isinstance(step, bytes) else request(*versions.placing(step)) for step in self._steps]
+        steps = [step if isinstance(step, bytes) else request(*versions.placing(step)) for step in self._steps]
+        return steps if versions.is_valkey_9 else list(before_field_deadlines(steps))
 
 
 class Loans:

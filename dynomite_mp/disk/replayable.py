@@ -6,15 +6,22 @@ The journal gets the resulting values instead of such a command, so it is safe t
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from dynomite_mp.disk.workbench import CLOCK, EXEC, MULTI, RUN_CLOCK
 from dynomite_mp.protocol.redis.framer import frame_replies
 from dynomite_mp.protocol.redis.mislogged import COMPARISONS, CONVERTED, OPTIONS
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 REWRITTEN: Final = re.compile(rb"\n(?i:[hm]setex|ifeq|ifne)\r")
 HSETEX_WORDS_LEAST: Final = 6
+RENEWS_FIELDS: Final = re.compile(rb"\n(?i:hpersist|hsetex|hpexpireat)\r")
+INITIAL: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(.)")
+READ_CLOCK: Final = MULTI + request("PING") + EXEC  # a server that is loading reads it only in a transaction
+CLOCKS: Final = {b"h": request(CLOCK, 1), b"x": RUN_CLOCK}
+"""By the first letter of a command. Streams need the real time for their consumers."""
 
 
 def replayable(commands: bytes) -> bytes:
@@ -25,6 +32,25 @@ def replayable(commands: bytes) -> bytes:
 def loadable(commands: bytes) -> bytes:
     """Leave out the commands at which a server stops loading. The journal of release 0.3.0 or earlier can have them."""
     return _without(lambda words: words[0].lower() == b"hsetex" and len(words) < HSETEX_WORDS_LEAST, commands)
+
+
+def before_field_deadlines(parts: Sequence[bytes]) -> Iterator[bytes]:
+    """Yield a replay in which hash commands run at a time before every deadline.
+
+    While Redis loads a log, it takes a field for missing if its deadline has passed by now. So it would lose a field
+    whose deadline was removed or extended. The log has an HDEL for each field that had really expired.
+    """
+    if not any(map(RENEWS_FIELDS.search, parts)):
+        yield from parts
+        return
+    clock, is_in_transaction = RUN_CLOCK, False
+    for command in (frame.raw for part in parts for frame in frame_replies(part)[0]):
+        initial = INITIAL.match(command)
+        if initial and (wanted := CLOCKS.get(initial[1].lower(), clock)) != clock:
+            yield (clock := wanted) + (b"" if is_in_transaction else READ_CLOCK)
+        is_in_transaction = command == MULTI or (is_in_transaction and command != EXEC)
+        yield command
+    yield RUN_CLOCK
 
 
 def _without(is_rejected: Callable[[list[bytes]], bool], commands: bytes) -> bytes:
