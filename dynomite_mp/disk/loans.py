@@ -29,7 +29,7 @@ from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
-from dynomite_mp.disk.replayable import before_field_deadlines, loadable, replayable
+from dynomite_mp.disk.replayable import before_field_deadlines, loadable, read_counters, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
@@ -302,6 +302,8 @@ class Loans:
         self.has_new_functions = self.has_new_functions or any(job.is_write and not job.names for job in jobs)
         if self._versions.is_valkey_9:
             self._expiring.see_log(database, kept)
+        elif not self._versions.has_field_expiry:
+            kept += read_counters(self._bench, kept, names, at_ms)
         self._journal(database, names, kept)
         if is_incomplete:
             self._journal_values(names, at_ms)

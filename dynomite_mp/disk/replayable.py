@@ -6,12 +6,13 @@ The journal gets the resulting values instead of such a command, so it is safe t
 """
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from dynomite_mp.disk.workbench import CLOCK, EXEC, MULTI, RUN_CLOCK
+from dynomite_mp.disk.workbench import CLOCK, EXEC, MULTI, RUN_CLOCK, SELECT, Name, Workbench
 from dynomite_mp.protocol.redis.framer import frame_replies
 from dynomite_mp.protocol.redis.mislogged import COMPARISONS, CONVERTED, OPTIONS
+from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -51,6 +52,19 @@ def before_field_deadlines(parts: Sequence[bytes]) -> Iterator[bytes]:
         is_in_transaction = command == MULTI or (is_in_transaction and command != EXEC)
         yield command
     yield RUN_CLOCK
+
+
+def read_counters(bench: Workbench, commands: bytes, names: Iterable[Name], at_ms: int | None) -> bytes:
+    """Return the commands that restore `entries-read`, which Redis 7.0 leaves out when it logs an XREADGROUP."""
+    found = []
+    for database, key in names if b"\nLASTID\r" in commands else ():
+        (groups,) = bench.execute(database, [request(b"XINFO", b"GROUPS", key)], 2, at_ms=at_ms)
+        found += [SELECT[database], bench.written()]  # the key may have expired
+        for group in () if is_error(groups) else elements_of(groups):
+            name, _, _, last_id, count = elements_of(group)[1:10:2]
+            counter = b"ENTRIESREAD", int(count[1:])  # nil reads as -1, which means unknown
+            found.append(request(b"XGROUP", b"SETID", key, text_of(name), text_of(last_id), *counter))
+    return b"".join(found)
 
 
 def _without(is_rejected: Callable[[list[bytes]], bool], commands: bytes) -> bytes:

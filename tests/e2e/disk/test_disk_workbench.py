@@ -317,3 +317,15 @@ def test_random_scripts_without_declared_keys_get_the_replies_of_a_bare_server_t
                 assert differing(store.crash(), bare) == []
             elif rng.random() < 0.3:
                 store.call("SWAPDB", 14, 15)
+
+
+def test_the_read_counter_of_a_group_survives_a_crash(store):
+    store.checkpoint()
+    for number in (1, 2, 3):
+        store.call("XADD", "s", number, "f", "v")
+    for group in ("reading", "idle"):
+        store.call("XGROUP", "CREATE", "s", group, 0)
+    store.call("XREADGROUP", "GROUP", "reading", "c", "COUNT", 2, "STREAMS", "s", ">")
+    before = store.call("XINFO", "GROUPS", "s")
+    assert [group[9] for group in before] == [None, 2]
+    assert store.crash().call("XINFO", "GROUPS", "s") == before
