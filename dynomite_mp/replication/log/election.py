@@ -22,6 +22,8 @@ from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Rema
 from dynomite_mp.replication.log.shards import Shard
 
 FENCE_EPOCHS: Final = 1024
+LONG_SKIPS_END: Final = 1 << 21  # a position has 24 bits for the epoch
+LONG_SKIPS_LEFT: Final = 8  # a skip leaves room for at least so many of its size, itself included
 
 
 class Verdict(IntEnum):
@@ -71,9 +73,14 @@ def fencing_epoch(shard: Shard, candidate: str, highest: int, nonce: int) -> int
     It skips many epochs. If those members return and elect a leader among themselves, its epochs stay below, and its
     log loses. No majority keeps this epoch unique, so each member has its own range. The place in that range is random,
     because the same copies may be restored twice. The last quarter of the range is left for later elections.
+
+    The ranges repeat in each block of FENCE_EPOCHS, and the block is random too. The number of blocks to draw from
+    shrinks as the epochs rise, so that repeated skips cannot exhaust them.
     """
-    least, own = highest + FENCE_EPOCHS, shard.members.index(candidate) * FENCE_EPOCHS // len(shard.members)
-    own += nonce % (FENCE_EPOCHS * 3 // 4 // len(shard.members))
+    block, place = divmod(nonce, FENCE_EPOCHS * 3 // 4 // len(shard.members))
+    blocks = max((LONG_SKIPS_END - highest) // LONG_SKIPS_LEFT // FENCE_EPOCHS, 1)
+    least = highest + (1 + block % blocks) * FENCE_EPOCHS
+    own = shard.members.index(candidate) * FENCE_EPOCHS // len(shard.members) + place
     return least + (own - least) % FENCE_EPOCHS
 
 
