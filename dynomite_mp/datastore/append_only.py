@@ -115,6 +115,7 @@ def protect_persisted_fields(directory: Path) -> None:
     """Put a distant deadline before each HPERSIST in the checked files. Raise OSError.
 
     While Redis loads the file, HPERSIST ignores a field whose deadline has passed by now. HPEXPIREAT does not.
+    This is for files that were written without the log or by an earlier release; see redis/field_rewrites.py.
     """
     for path in (one for one in files_in_use(directory) if ".incr." in one.name):
         for unfinished in path.parent.glob(f"{path.name}.*.new"):

@@ -226,8 +226,8 @@ class Datastore(Protocol):
         """Raises DatastoreTrouble if another client has removed the record. Keys that were read outside a transaction
         count only after this, because a flushed datastore answers that all of them are missing."""
 
-    def early_expiry_ms(self, skew_ms: int) -> Job[int]:
-        """Return 0, or a bound of early_expiry.py if it may be expiring keys early or may have done so unobserved."""
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+        """Whether it may be expiring keys early, or may have done so before the node started, by a clock of its own."""
 
     def touch(self, keys: Iterable[bytes]) -> Job[None]:
         """Marks keys as recently used."""

@@ -163,10 +163,10 @@ class MemcacheStore:
         self._transactions.ahead_s = ahead_s if abs(ahead_s) > CLOCK_NOISE_S else 0
         return told
 
-    def early_expiry_ms(self, skew_ms: int) -> Job[int]:
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
         """memcached counts time by a monotonic clock."""
         yield from ()
-        return 0
+        return False
 
     # ---- entries
 

@@ -17,8 +17,9 @@ from dynomite_mp.datastore.interface import ALL_KEYS, Job
 from dynomite_mp.datastore.redis.calls import PAUSE_EVERY
 from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
+from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewrites
 from dynomite_mp.datastore.redis.key_conflicts import by_key
-from dynomite_mp.datastore.redis.steps import steps_of
+from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH
@@ -38,10 +39,14 @@ class Applier:
 
     def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
         """Run the steps and store the record, even if the datastore is full."""
+        rewrites = self._transactions.rewrites_fields and _may_ask_for_deadlines(steps)
         try:
-            return (yield from self._transactions.together(steps, record, 2))
+            return (yield from self._transactions.together(with_rewrites(steps) if rewrites else steps, record, 2))
         except Full:
-            return as_strings((yield from self._transactions.forced(steps, record)))
+            replies = yield from self._transactions.forced(steps, record)
+        if rewrites:  # forced steps run in a script, which cannot call another
+            yield from self._transactions.one_by_one(only_rewrites(steps), 2)
+        return as_strings(replies)
 
     def apply(
         self, entries: Sequence[Entry], dirty: Collection[bytes], record: bytes, is_partial: bool
@@ -114,6 +119,11 @@ class Applier:
                     writes.append(write)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         return writes, seqs
+
+
+def _may_ask_for_deadlines(steps: Sequence[Step]) -> bool:
+    """Search all steps at once, which creates no object for each of them."""
+    return b"\nHPEXPIRETIME\r" in in_turn(as_steps(steps), b"", b"")[0]
 
 
 def _note_rejection(

@@ -24,6 +24,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis.existing_databases import Step
+from dynomite_mp.datastore.redis.field_rewrites import with_rewrites
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, Write
@@ -79,7 +80,8 @@ class FieldDeadlines:
             return []
         hashes = _written_hashes(chain.from_iterable(operations))
         asked = [(name, step) for name, written in hashes.items() for step in written.questions(*split_name(name))]
-        replies = yield from self._transactions.one_by_one([step for _, step in asked], 2)
+        steps, rewrites = [step for _, step in asked], self._transactions.rewrites_fields
+        replies = yield from self._transactions.one_by_one(with_rewrites(steps) if rewrites else steps, 2)
         checks: list[Write] = []
         for (name, (db, question)), reply in zip(asked, replies, strict=True):
             if not is_error(reply):

@@ -2,25 +2,19 @@
 
 The node reads its own clock while it runs. That leaves two cases: the datastore is on another machine, or it has run
 without a connection from the node. The second leaves no trace of the clock, so any expiry in it is a doubt.
-
-While Redis loads its append-only file, it ignores an HPERSIST if the field's former deadline has passed. That field may
-expire only after the node has connected, so any field with a deadline is a doubt too.
 """
 
 import re
 from typing import Final
 
-from dynomite_mp.datastore.early_expiry import ALL_DEADLINES, REMOVED_DEADLINES
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job, StoreOptions
 from dynomite_mp.protocol.redis.requests import request
 
 TIME: Final = request(b"TIME")
-ABOUT_ITS_RUN: Final = [request(b"INFO", section) for section in (b"server", b"keyspace", b"stats", b"persistence")]
-"""In this order, a field that expires between two replies is counted in one of them."""
+ABOUT_ITS_RUN: Final = [request(b"INFO", section) for section in (b"server", b"stats", b"persistence")]
 SECONDS: Final = re.compile(rb"\*2\r\n\$\d+\r\n(\d+)\r\n\$\d+\r\n(\d+)")
 RUN_ID: Final = re.compile(rb"\nrun_id:(\w+)")
 HAS_EXPIRED: Final = re.compile(rb"\n(?:expired_(?:keys|subkeys|fields)|rdb_last_load_keys_expired):[1-9]")
-HAS_FIELD_DEADLINES: Final = re.compile(rb"(?:,subexpiry=|\nexpired_subkeys:)[1-9]")  # Valkey has other names
 
 
 class OwnClock:
@@ -29,7 +23,7 @@ class OwnClock:
         self.clock_ms = options.clock_ms
         self._has_run_alone = options.has_run_alone
         self._run_id: list[bytes] | None = None
-        self._has_expired_alone = self._may_miss_fields = self._is_wrong = False
+        self._has_expired_alone = self._is_wrong = False
         self._skew_ms = 0
 
     def open(self) -> Job[None]:
@@ -37,22 +31,17 @@ class OwnClock:
             server, *counts = yield Exchange(b"".join(ABOUT_ITS_RUN), len(ABOUT_ITS_RUN))
             is_new = self._has_run_alone if self._run_id is None else self._run_id != RUN_ID.findall(server)
             self._has_expired_alone |= is_new and any(map(HAS_EXPIRED.search, counts))
-            if is_new and b"\naof_enabled:1" in counts[-1]:
-                self._may_miss_fields |= any(map(HAS_FIELD_DEADLINES.search, counts))
             self._run_id = RUN_ID.findall(server)
 
-    def early_expiry_ms(self, skew_ms: int, *, evicts: bool) -> Job[int]:
-        """See Datastore.early_expiry_ms. A datastore that evicts may lose any key, but no part of one."""
+    def is_in_doubt(self, skew_ms: int, *, evicts: bool) -> Job[bool]:
+        """See Datastore.may_expire_early. A datastore that evicts promises to keep no key."""
         if not self.is_read:
-            return 0
+            return False
         self._skew_ms, before_ms = skew_ms, self.clock_ms()
         (time,) = yield Exchange(TIME, 1)
         self._is_wrong = self._differs(time, before_ms)
         has_expired, self._has_expired_alone = self._has_expired_alone, False
-        if self._may_miss_fields:
-            self._may_miss_fields = False
-            return REMOVED_DEADLINES
-        return ALL_DEADLINES if self._is_wrong or (has_expired and not evicts) else 0
+        return self._is_wrong or (has_expired and not evicts)
 
     def check(self, time: bytes, before_ms: int) -> None:
         """Take the reply to TIME behind a leader's transaction, whose entry could delete keys at the followers."""

@@ -5,9 +5,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.early_expiry import REMOVED_DEADLINES
 from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
-from dynomite_mp.datastore.redis import elements, late_overwrites, renames, torn_file
+from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, renames, torn_file
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -173,6 +172,8 @@ class RedisStore:
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
+        rewrites = field_rewrites.are_needed(server, persistence, is_external=self._options.is_external)
+        self._transactions.rewrites_fields = not self._is_on_disk and (yield from rewrites)
         yield from self._own_clock.open()
         yield from self._fence.close_older_connections()
         stored = yield from self._transactions.first_record(self._can_evict)
@@ -212,8 +213,8 @@ class RedisStore:
     def verify(self) -> Job[None]:
         return self._transactions.verify()
 
-    def early_expiry_ms(self, skew_ms: int) -> Job[int]:
-        return self._own_clock.early_expiry_ms(skew_ms, evicts=self.evicts)
+    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+        return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)
 
     # ---- whole values
 
@@ -268,7 +269,7 @@ class RedisStore:
         steps = [(0, request(b"HPTTL", RESERVED, b"FIELDS", 1, b"f")), (0, request(b"INFO", b"keyspace"))]
         feature, sizes = yield from self._transactions.one_by_one(steps, 2)
         counts = EXPIRING_HASHES.findall(sizes)
-        has_fields = not is_error(feature) and (until_ms == REMOVED_DEADLINES or not counts or any(map(int, counts)))
+        has_fields = not is_error(feature) and (not counts or any(map(int, counts)))
         kinds = (yield from self._about_each(b"TYPE", keys)) if has_fields else [b""] * len(keys)
         ends = yield from self._about_each(b"PEXPIRETIME" if self._has_expiretime else b"PTTL", keys)
         found = zip(keys, kinds, ends, strict=True)

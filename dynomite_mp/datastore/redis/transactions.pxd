@@ -18,6 +18,7 @@ cdef class Transactions:
     cdef uint32_t _tried
     cdef bint _has_record
     cdef public bint is_redis_6, evicts, is_full, may_journal, has_successor, evicts_record
+    cdef public bint rewrites_fields
     cdef public int full_checks
 
     cdef Strings _results(self, bytes reply, record, list selects, missing)

@@ -94,6 +94,7 @@ class Transactions:
         self.evicts = False
         self.is_full = False
         self.may_journal = False
+        self.rewrites_fields = False  # see field_rewrites.py
         self.full_checks = 0  # for so many checks after a refusal, it does not count as having room
         self.has_successor = False
         self.evicts_record = False  # a policy for keys with deadlines cannot

@@ -207,10 +207,9 @@ class LocalCopy:
 
     def read_datastore_clock(self, skew_ms: int, *, is_repeated: bool = False) -> Job[None]:
         """`is_repeated`: only a clock that has become wrong is a new doubt, so that a copy can go on."""
-        until_ms = yield from self.datastore.early_expiry_ms(skew_ms)
-        before, self.expires_early = self.expires_early, bool(until_ms)
+        before, self.expires_early = self.expires_early, (yield from self.datastore.may_expire_early(skew_ms))
         if self.expires_early and not (before and is_repeated):
-            self.note_early_expiry(until_ms)
+            self.note_early_expiry(UNLIMITED)
             yield from self.save()
 
     # ---- the record
@@ -293,9 +292,10 @@ class LocalCopy:
             self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
             self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
             jump_ms = 0 if record.jump_ms == self.ballot.clock_ms else self.ballot.clock_ms
-            was_ahead = max(record.clock_ms, jump_ms) > latest_ms  # it may have run on for long
-            if until_ms := max(record.expired_ms, UNLIMITED if was_ahead else 0):
-                self.note_early_expiry(until_ms)
+            if max(record.clock_ms, jump_ms) > latest_ms:  # it may have run on for long
+                self.note_early_expiry(UNLIMITED)
+            elif record.expired_ms:
+                self.note_early_expiry(record.expired_ms)
             if self.has_position and not self.ballot.is_founder and record.base not in (None, self.ballot.base):
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)

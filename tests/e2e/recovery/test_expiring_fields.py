@@ -70,35 +70,49 @@ def test_a_persisted_field_survives_a_restart_after_its_former_deadline(redis_8)
         assert stored(follower, "HPTTL", "h", "FIELDS", 1, "f") == [-1]
 
 
+LATER_MS = 1 << 42
+RENEWALS = {
+    "a": ("HPERSIST a FIELDS 1 f", b"1", -1),
+    "b": ("HGETEX b PERSIST FIELDS 1 f", b"1", -1),
+    "c": (f"HINCRBY c f 1; HPEXPIREAT c {LATER_MS} FIELDS 1 f", b"2", LATER_MS),
+    "d": (f"HSETEX d FXX PXAT {LATER_MS} FIELDS 1 f 5", b"5", LATER_MS),
+    "e": (f"HPERSIST e FIELDS 1 f; HPEXPIREAT e {LATER_MS} NX FIELDS 1 f", b"1", LATER_MS),
+    "f": ("RENAME f old; HPERSIST old FIELDS 1 f; RENAME old f", b"1", -1),
+}
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("has_expired", [False, True], ids=["before the fields expire", "after they have expired"])
-def test_an_external_redis_gets_its_persisted_fields_back(redis_8, has_expired):
+def test_each_external_redis_loads_renewed_fields_from_its_own_file(redis_8):
     stores = {}
 
     def start_store(node):
-        options = "--dir", str(node.directory), "--appendonly", "yes", "--hz", "1"
+        options = "--dir", str(node.directory), "--appendonly", "yes"
         store = stores[node] = stack.enter_context(BareStore(node.host, 6390, binary=redis_8, options=options))
         node.conf["servers"] = [f"{store.host}:{store.port}:1"]
         node.store = functools.partial(Resp, store.host, store.port)
 
-    with (
-        contextlib.ExitStack() as stack,
-        log_stage(prepare=lambda nodes: [*map(start_store, nodes)], **PATIENT) as stage,
-    ):
-        leader, follower, _ = leader_first(stage.cluster)
-        script = "redis.call('HSETEX',KEYS[1],'PX',1500,'FIELDS',1,'f',1) return redis.call('HPERSIST', unpack(ARGV))"
-        assert leader.call("HSET", "two", "other", 1) == 1
-        for key in "one", "two":
-            assert leader.call("EVAL", script, 1, key, key, "FIELDS", 1, "f") == [1]
-        deadline_s = time.time() + 1.6
+    with contextlib.ExitStack() as stack:
+        stage = stack.enter_context(log_stage(prepare=lambda nodes: [*map(start_store, nodes)], **PATIENT))
+        leader, _, full = nodes = leader_first(stage.cluster)
+        stored(full, "CONFIG", "SET", "maxmemory", 1)
+        with leader.connect(30) as client, leader.connect(30) as subscriber:
+            client.call("CONFIG", "SET", "notify-keyspace-events", "Kh")
+            subscriber.call("SUBSCRIBE", "__keyspace@0__:a")
+            for key, (commands, _, _) in RENEWALS.items():
+                for command in f"MULTI; HSETEX {key} PX 1500 FIELDS 1 f 1; {commands}; EXEC".split(";"):
+                    client.call(*command.split())
+            deadline_s = time.time() + 1.6
+            client.call("HINCRBY", "a", "other", 1)
+            assert [subscriber.reply()[2] for _ in range(4)] == [b"hset", b"hexpire", b"hpersist", b"hincrby"]
         stage.cluster.wait_equal()
-        if has_expired:
-            follower.stop()
-        stores[follower].stop()
-        wait_for(lambda: time.time() > deadline_s, 10, "the former deadline")
-        start_store(follower)
-        if has_expired:
-            wait_for(lambda: b"subexpiry=0" in stored(follower, "INFO", "keyspace"), 30, "the expiry")
-            follower.start()
-        wait_for(lambda: stored(follower, "HPTTL", "one", "FIELDS", 1, "f") == [-1], 30, "the field")
-        stage.cluster.wait_equal()
+        for node in nodes:
+            node.stop()
+            stores[node].stop()
+        wait_for(lambda: time.time() > deadline_s, 10, "the former deadlines")
+        for node in nodes:
+            start_store(node)
+            found = {
+                key: (stored(node, "HGET", key, "f"), *stored(node, "HPEXPIRETIME", key, "FIELDS", 1, "f"))
+                for key in RENEWALS
+            }
+            assert found == {key: row[1:] for key, row in RENEWALS.items()}

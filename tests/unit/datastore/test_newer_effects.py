@@ -73,8 +73,9 @@ def test_a_follower_gets_the_leaders_field_deadline_before_it_compares(line, at_
         return [encode_reply([at_leader], 2) for _ in steps]
 
     writes = [(MODIFY, 0, (b"k",), request(*line.split()), b"", 0)]
+    transactions = SimpleNamespace(one_by_one=one_by_one, rewrites_fields=False)
     with pytest.raises(StopIteration) as done:
-        next(field_deadlines.FieldDeadlines(SimpleNamespace(one_by_one=one_by_one)).checks(writes, [writes]))
+        next(field_deadlines.FieldDeadlines(transactions).checks(writes, [writes]))
     assert lines(done.value.value) == [*added, "HPEXPIRETIME K FIELDS 1 F"]
 
 

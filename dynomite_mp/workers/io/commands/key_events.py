@@ -17,6 +17,7 @@ from typing import Final
 from dynomite_mp.config.datastore_lines import value_of
 from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.datastore.redis.field_rewrites import REWRITE_CHANNEL
 from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.replies import is_error
@@ -104,9 +105,15 @@ class KeyEvents:
         flags, ask = self._flags.values.get(FLAGS, b""), self._context.broadcasts.ask
         asked = request(*self.completed(b"CONFIG", b"SET", FLAGS, flags)) if FLAGS in self._flags.names else b""
         asked += request(b"PSUBSCRIBE", b"__key*@*__:*")
+        is_rewriting = False
         async for said in replies_to(asked, store, DIALECTS[self._context.config.data_store]):
             self._has_begun.set()
-            events = [one[2:] for one in said if one[0] == b"pmessage" and self._is_led(*one[2:])]
+            events = []
+            for channel, message in (one[2:] for one in said if one[0] == b"pmessage"):
+                if channel == REWRITE_CHANNEL:
+                    is_rewriting = message == b"1"
+                elif not is_rewriting and self._is_led(channel, message):
+                    events.append((channel, message))
             # While these are being broadcast, further events wait in the datastore.
             await asyncio.gather(*(ask(OWN_DATACENTER, "message", CHANNEL, *event) for event in events))
 
