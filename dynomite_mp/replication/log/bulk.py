@@ -7,12 +7,15 @@ The messages of one shard and channel keep their order: while a queue exists, sm
 connection, a queue continues behind its last confirmed part. A queue is dropped if the receiver has restarted or stays
 away, which the protocol tolerates like any lost message.
 
+A reply that exceeds the window has its own channel, so that the replies to other clients overtake it. Its request
+counts as held until the reply has arrived; otherwise the coordinator would send that request again.
+
 Nodes of other datacenters have several connections instead, and nodes of release 0.3.0 get whole frames.
 """
 
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -21,7 +24,7 @@ from dynomite_mp.protocol.log.framing import frame_of, pieces_of
 from dynomite_mp.protocol.log.messages import Append, Held, Inquiry, Message, Part, Receipt, Replies, Requests, Values
 from dynomite_mp.replication.log.ports import Limits
 
-ENTRIES, REQUESTS, REPLIES, VALUES = range(4)
+ENTRIES, REQUESTS, REPLIES, VALUES, LARGE_REPLIES = range(5)
 CHANNELS: Final = {
     Append: ENTRIES, Requests: REQUESTS, Inquiry: REQUESTS, Replies: REPLIES, Held: REPLIES, Values: VALUES,
 }  # fmt: skip
@@ -30,7 +33,7 @@ KEPT_TIMEOUTS: Final = 4
 UNCOPIED_BYTES_LEAST: Final = 1 << 20
 
 Channel = tuple[str, int]
-"""A shard, and one of the values of CHANNELS."""
+"""A shard, and one of the channels above."""
 
 
 @dataclass(slots=True)
@@ -43,6 +46,8 @@ class Queue:
     """The unconfirmed parts, each with whether it ends a frame."""
     confirmed: int = 0
     sent: int = 0
+    answered: deque[tuple[int, int]] = field(default_factory=deque)
+    """Of LARGE_REPLIES: the origin and the request number for each unconfirmed frame."""
 
 
 @dataclass(slots=True)
@@ -86,7 +91,7 @@ class Bulk:
         """Return the frames that carry the small messages of one turn, and the parts that the window allows."""
         direct: list[tuple[str, Message]] = []
         by_channel: dict[Channel, list[tuple[str, Message]]] = {}
-        for shard, message in messages:
+        for shard, message in self._without_large_replies(member, messages, now_ms):
             kind = CHANNELS.get(type(message))
             (direct if kind is None else by_channel.setdefault((shard, kind), [])).append((shard, message))
         for channel, own in by_channel.items():
@@ -102,6 +107,32 @@ class Bulk:
                 direct += own
         frames = [frame_of(self._me, direct)] if direct else []
         return frames + [frame_of(self._me, [part]) for part in self.due(member)]
+
+    def _without_large_replies(
+        self, member: str, messages: Sequence[tuple[str, Message]], now_ms: float
+    ) -> Iterator[tuple[str, Message]]:
+        """Queue the large replies, and yield the rest. A large reply names only the leader as in sync, because a
+        follower may lack the writes whose replies overtake it."""
+        for shard, message in messages:
+            channel = shard, LARGE_REPLIES
+            if type(message) is Replies:
+                small = []
+                for number, reply in message.replies:
+                    if reply is None or len(reply) <= WINDOW * self._limits.part_bytes:
+                        small.append((number, reply))
+                        continue
+                    large = message._replace(in_sync=message.in_sync[:1], replies=[(number, reply)])
+                    self.add(member, channel, frame_of(self._me, [(shard, large)]), now_ms)
+                    self.queues[member][channel].answered.append((message.origin, number))
+                if small:
+                    yield shard, message._replace(replies=small)
+            elif type(message) is Held and self.is_sending(member, channel):
+                queue = self.queues[member][channel]
+                numbers = [number for origin, number in queue.answered if origin == message.origin]
+                idle_ms = dict.fromkeys(numbers, int(now_ms - queue.moved_ms))
+                yield shard, message._replace(idle_ms=message.idle_ms | idle_ms)
+            else:
+                yield shard, message
 
     def due(self, member: str) -> list[tuple[str, Part]]:
         """Return the parts that the window allows, each with its shard. They count as sent."""
@@ -130,7 +161,9 @@ class Bulk:
         if queue is None or queue.id != receipt.queue or receipt.received == queue.confirmed:
             return
         for _ in range(receipt.received - queue.confirmed):
-            queue.parts.popleft()
+            is_last, _ = queue.parts.popleft()
+            if is_last and queue.answered:
+                queue.answered.popleft()
         if receipt.received == 0 or not queue.parts:  # with 0, the receiver has lost the parts that it had confirmed
             self.cancel(member, (shard, receipt.channel))
         elif receipt.received > queue.confirmed:

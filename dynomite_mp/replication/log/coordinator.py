@@ -243,7 +243,7 @@ class Coordinator:
     def on_replies(self, sender: str, message: Replies) -> None:
         for stream in (self._stream, *self.outbox.earlier):
             if stream.origin == message.origin and sender == stream.leader and message.term == stream.term:
-                self._since = message.commit
+                self._since = max(self._since, message.commit)  # a large reply arrives after later ones
                 self._unmerged_at = sender if message.is_early else self._unmerged_at
                 self._set_in_sync(message.in_sync)
                 self._after = message.after

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Requests
 from dynomite_mp.protocol.log.records import Request
-from dynomite_mp.replication.log.bulk import REPLIES, REQUESTS
+from dynomite_mp.replication.log.bulk import LARGE_REPLIES, REPLIES, REQUESTS
 from dynomite_mp.replication.log.environment import Environment
 
 REQUESTS_AT_ONCE: Final = 1024
@@ -123,7 +123,10 @@ class Stream:
             self._through = max(self._through, self._previous)
 
     def on_replies(self, message: Replies) -> None:
-        self._note_progress()
+        """Replies that overtake the oldest request's reply do not postpone the inquiry about it."""
+        is_oldest = not message.replies or message.replies[0][0] == next(iter(self.sent), 0)
+        if is_oldest or not (self.leader and self._env.peers.is_current(self.leader)):
+            self._note_progress()
         for number, reply in message.replies:
             if (pending := self.sent.pop(number, None)) is not None:
                 self._done(pending, reply)
@@ -149,6 +152,7 @@ class Stream:
             if self._is_inquiring:  # the answer may be waiting behind large requests or replies, or for their copies
                 sent_ms = env.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
                 moved_ms = max(sent_ms, env.bulk.received_ms(self.leader, (self._shard, REPLIES)))
+                moved_ms = max(moved_ms, env.bulk.received_ms(self.leader, (self._shard, LARGE_REPLIES)))
                 for pending in self.sent.values():
                     self._extend(pending, max(moved_ms, env.busy_ms(self.leader)))
             self._is_inquiring, self._resend_ms = True, env.now_ms + self._inquiry_ms()

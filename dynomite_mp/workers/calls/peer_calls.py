@@ -32,6 +32,7 @@ from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode import questions
 from dynomite_mp.protocol.dnode.frames import ExtensionFields
 from dynomite_mp.workers.calls.call_path import CallPath
+from dynomite_mp.workers.links.dialling import LIMITED_BOTH_WAYS
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink
 
@@ -249,6 +250,7 @@ class PeerCalls:
             bind_host=ways.bind_host,
             key=ways.key if ways.is_secured(self._local, node) else None,
             on_change=lambda _link: self._changed.set(),
+            buffers=LIMITED_BOTH_WAYS if node.dc == self._local.dc else (),
         )
         self._links[address, kind] = link
         link.start()

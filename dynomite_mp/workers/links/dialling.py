@@ -18,8 +18,16 @@ USER_TIMEOUT_MS: Final = 2000
 TCPI_RETRANSMITS: Final = 2  # offset in struct tcp_info of the number of consecutive retransmissions
 TCPI_LAST_DATA: Final = struct.Struct("=44xI4xI")  # the milliseconds since data was last sent, and last received
 
+Buffers = tuple[tuple[int, int], ...]
+"""Socket options with their sizes, which Linux doubles. They limit the bytes in flight. Without a limit, TCP fills the
+queue of a slow network with seconds of data, and the heartbeats of all other connections wait behind it."""
+LIMITED_REPLIES: Final[Buffers] = ((socket.SO_RCVBUF, 256 << 10),)
+LIMITED_BOTH_WAYS: Final[Buffers] = ((socket.SO_RCVBUF, 128 << 10), (socket.SO_SNDBUF, 128 << 10))
 
-async def dial(loop: asyncio.AbstractEventLoop, address: Address, bind_host: str = "") -> socket.socket:
+
+async def dial(
+    loop: asyncio.AbstractEventLoop, address: Address, bind_host: str = "", buffers: Buffers = ()
+) -> socket.socket:
     """Return a socket whose non-blocking connect() has been called. Raise OSError if that fails at once.
 
     `bind_host` is the source address, so that one packet filter rule can partition a pair of nodes.
@@ -37,6 +45,8 @@ async def dial(loop: asyncio.AbstractEventLoop, address: Address, bind_host: str
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
+            for option, size_bytes in buffers:
+                sock.setsockopt(socket.SOL_SOCKET, option, size_bytes)
             spare_pacing(sock, target[0])
             _bind(sock, bind_host)
         sock.connect(target)

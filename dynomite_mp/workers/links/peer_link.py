@@ -80,11 +80,11 @@ class PeerLink:
         bind_host: str,
         key: NodeKey | None,
         on_change: Callable[["PeerLink"], None],
+        buffers: dialling.Buffers = (),
     ) -> None:
         self._path, self._loop = path, loop
-        self._bind_host = bind_host
-        self._key = key
-        self._on_change = on_change
+        self._bind_host, self._buffers = bind_host, buffers
+        self._key, self._on_change = key, on_change
         self._backoff_ms = BACKOFF_FIRST_MS
         self._timer: asyncio.TimerHandle | None = None
         self._is_opening = False
@@ -198,7 +198,8 @@ class PeerLink:
 
     async def _connect(self) -> None:
         try:
-            sock = await dialling.dial(self._loop, Address(self.node.host, self.node.port), self._bind_host)
+            address = Address(self.node.host, self.node.port)
+            sock = await dialling.dial(self._loop, address, self._bind_host, self._buffers)
             sock = sock if self.same_dc else await DISTANCE.apply(sock)
         except OSError as failure:
             self._is_opening = False
@@ -492,7 +493,7 @@ class Renewal(PeerLink):
     def __init__(self, link: PeerLink) -> None:
         super().__init__(
             link._path, link._loop, link.node, link.index, place=-1, same_dc=link.same_dc, bind_host=link._bind_host,
-            key=link._key, on_change=lambda _link: None,
+            key=link._key, on_change=lambda _link: None, buffers=link._buffers,
         )  # fmt: skip
         self._link, self.is_for_member = link, link.is_for_member
 

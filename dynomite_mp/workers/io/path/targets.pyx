@@ -46,6 +46,8 @@ from dynomite_mp.workers.links.request cimport (
 )
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
+cdef size_t COPIED_BYTES_MOST = 65536       # as much as one part of a large message of the log
+
 
 cdef class Targets:
     def __cinit__(self, DataPath path, Steps steps, WriteOrder order, Owners owners, Answers answers, StoreForms forms):
@@ -92,7 +94,11 @@ cdef class Targets:
         return taken
 
     cdef int to_all_nodes(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
-        """Send a request to every node. This node's datastore answers."""
+        """Send a request to every node. This node's datastore answers.
+
+        With the log, a large script would delay the heartbeats on these links. Only its broadcast carries it then.
+        """
+        cdef bint is_broadcast = self.owners.is_logged and n > COPIED_BYTES_MOST
         cdef Request* copy
         cdef int node
         cdef int taken
@@ -101,7 +107,7 @@ cdef class Targets:
         if taken == HOLD:
             return HOLD
         for node in range(self.owners.table.nodes):
-            if node == self.owners.table.local_node:
+            if is_broadcast or node == self.owners.table.local_node:
                 continue
             copy = detached(request)
             self.to_peer(copy, node, 0, row, p, n, False)

@@ -16,6 +16,7 @@ from dynomite_mp.membership.route import RouteTable
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.workers.io.log.remote_mesh import NO_PLACE
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links.dialling import LIMITED_REPLIES
 from dynomite_mp.workers.links.peer_cipher import NodeKey
 from dynomite_mp.workers.links.peer_link import PeerLink, PeerOrders
 
@@ -122,6 +123,7 @@ class PeerMesh:
             bind_host=self._bind_host,
             key=self.key if self._is_secured(local, node) else None,
             on_change=lambda one: self._on_change(one) if one.place != NO_PLACE else None,
+            buffers=LIMITED_REPLIES,  # the log limits its own frames
         )
         link.on_ended = lambda one: self.on_ended(one) if one.place != NO_PLACE else None
         link.is_for_member = place != NO_PLACE

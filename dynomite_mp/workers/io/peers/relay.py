@@ -26,7 +26,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.membership.places import place_of
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.calls.peer_calls import BROADCAST, REQUESTS, CallError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import ASK_MS, BROADCAST, REQUESTS, CallError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -34,6 +34,7 @@ ANSWER_S: Final = 1.0
 LOOK_AGAIN_S: Final = 0.05
 REMOTE_NODES: Final = "-"  # the nodes of other datacenters
 WAITING_BYTES: Final = 64 << 20  # for one node
+BYTES_PER_MS_LEAST: Final = 250  # a batch that travels more slowly counts as lost
 RETRY_S: Final = 0.2
 MISSED: Final = "missed"
 FORWARD: Final = "forward"
@@ -140,18 +141,22 @@ class Relay:
             for way in self._ways.get(REMOTE_NODES, ()):
                 self._queue(way, broadcast, subjects)
         far = {self._queue(way, broadcast, subjects): way for way in self._ways.get(whom, ())}
-        await self._wait(dict(zip(near.values(), self.workers, strict=False)), far)
+        await self._wait(dict(zip(near.values(), self.workers, strict=False)), far, len(broadcast))
         for number in near:
             self._asked.pop(number, None)
         return b"".join(answer.result() for answer in (*near.values(), *far) if answer.done())
 
-    async def _wait(self, near: Mapping[asyncio.Future[bytes], int], far: Mapping[asyncio.Future[bytes], Way]) -> None:
-        clock = asyncio.get_running_loop().time
+    async def _wait(
+        self, near: Mapping[asyncio.Future[bytes], int], far: Mapping[asyncio.Future[bytes], Way], size_bytes: int
+    ) -> None:
+        """A reachable node also gets the time that the transfer may take."""
+        clock, transfer_s = asyncio.get_running_loop().time, size_bytes / BYTES_PER_MS_LEAST / 1000
         awaited, until_s = {*near, *(answer for answer, way in far.items() if not way.is_late)}, clock() + ANSWER_S
         while awaited and (awaited := (await asyncio.wait(awaited, timeout=LOOK_AGAIN_S))[1]):
             is_over = clock() >= until_s
             for answer in awaited & far.keys():
-                if is_over or self._is_down(far[answer]):
+                may_arrive = clock() < until_s + transfer_s and far[answer].place not in self._unreachable
+                if (is_over and not may_arrive) or self._is_down(far[answer]):
                     far[answer].is_late = True
                     awaited.remove(answer)
             awaited -= {one for one in awaited & near.keys() if is_over or near[one] in self._ended_workers()}
@@ -208,7 +213,8 @@ class Relay:
         if via:  # after the partition, TCP's back-off would delay the direct connection for seconds
             self._calls.disconnect(way.address, BROADCAST)
         frames = [questions.hear(msgpack.packb([(FORWARD, way.place, one)]) if via else one) for one in batch]
-        replies = await self._calls.ask_many(address, frames, kind=kind, is_patient=not way.is_losing)
+        timeout_ms, is_patient = ASK_MS + sum(map(len, frames)) // BYTES_PER_MS_LEAST, not way.is_losing
+        replies = await self._calls.ask_many(address, frames, timeout_ms=timeout_ms, kind=kind, is_patient=is_patient)
         answers = [questions.call_answered(reply) for reply, _ in replies]
         if via and not all(answers):
             raise CallError(f"{via} could not forward them")
