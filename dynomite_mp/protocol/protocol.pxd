@@ -19,7 +19,7 @@ cdef struct Protocol:
     int (*next_of_client)(const char* p, size_t n, RequestScan* s) noexcept nogil
     int (*note)(const char* p, const RequestScan* s, Buf* notes) noexcept nogil
     int (*for_client)(Buf* notes, const char* p, size_t n, Buf* out) except -1
-    int (*for_store)(const char* p, const RequestScan* s, Buf* out) except -1
+    int (*for_store)(const char* p, const RequestScan* s, int64_t now_s, Buf* out) except -1
     # The datastore may refuse a value before it has received all of it, and then skips the rest
     bint refuses_early
     # The datastore sends the replies to a batch of requests a few at a time

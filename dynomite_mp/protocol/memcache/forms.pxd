@@ -13,4 +13,4 @@ cdef int conflict_of_effect(const char* p, size_t n) noexcept nogil
 cdef int put_about_key(Buf* out, uint16_t command, const char* key, size_t n) noexcept nogil
 cdef int with_absolute_expiry(const CommandRow* row, const char* p, const RequestScan* s, int64_t now_ms,
                               Buf* out) noexcept nogil
-cdef int write_text(const char* p, const RequestScan* s, Buf* out) except -1
+cdef int write_text(const char* p, const RequestScan* s, int64_t now_s, Buf* out) except -1

@@ -31,7 +31,6 @@ cdef enum:
     DIGITS_ROOM = 20
     NAME_AT = 3                     # offset of the command's name, after "mc:"
 
-cdef tuple WITH_EXPIRY_FLAGS = (b"$6\r\nmc:put\r\n", b"$5\r\nmc:ma\r\n", b"$10\r\nmc:ms.more\r\n")
 cdef uint16_t E_OTHER_PROTOCOL = WIRE_ERRORS["memcache_not_spoken"].code
 
 
@@ -74,6 +73,17 @@ cdef int put_about_key(Buf* out, uint16_t command, const char* key, size_t n) no
 
 
 # ---- expiries
+
+cdef uint16_t[3] WITH_EXPIRY_FLAGS = [id_of(b"mc:put"), id_of(b"mc:ma"), id_of(b"mc:ms.more")]
+
+
+cdef bint may_have_expiry(const CommandRow* row) noexcept nogil:
+    cdef int at
+    for at in range(3):
+        if row == command_row(WITH_EXPIRY_FLAGS[at]):
+            return True
+    return row.effect == EFFECT_EXPIRE_AT
+
 
 cdef int64_t converted(int64_t seconds, int64_t now_s, bint is_absolute, int64_t ahead_s) noexcept nogil:
     """Return an expiry in its absolute or its relative form, or 0 if it needs no change.
@@ -185,8 +195,31 @@ cdef int write_removal(const char* key, size_t n, Buf* out) except -1:
     return buf_append(out, b"\r\n", 2)
 
 
-cdef int write_text(const char* p, const RequestScan* s, Buf* out) except -1:
+cdef int write_text(const char* p, const RequestScan* s, int64_t now_s, Buf* out) except -1:
+    """For requests that bypass the log. memcached gets the seconds that are left, because it never notices a correction
+    of the machine's clock."""
     cdef const CommandRow* row = own_row(p, s, NULL)
+    cdef RequestScan scan
+    cdef Buf relative
+    cdef int made
+    if row == NULL or not may_have_expiry(row):
+        return write_as_given(row, p, s, out)
+    buf_init(&relative)
+    try:
+        made = with_expiry(row, p, s, now_s, False, 0, &relative)
+        if made == EXPIRY_NO_MEMORY:
+            raise MemoryError
+        if made == EXPIRY_AS_IS:
+            return write_as_given(row, p, s, out)
+        request_scan_reset(&scan)
+        if next_request(buf_ptr(&relative), buf_len(&relative), &scan) != FRAME_OK:
+            raise ProtocolError("no request for memcached")
+        return write_as_given(row, buf_ptr(&relative), &scan, out)
+    finally:
+        buf_free(&relative)
+
+
+cdef int write_as_given(const CommandRow* row, const char* p, const RequestScan* s, Buf* out) except -1:
     cdef int64_t i
     if row == NULL:
         raise ProtocolError("no request for memcached")
@@ -212,7 +245,7 @@ def text_of(bytes request):
         raise ProtocolError("no request for memcached")
     buf_init(&out)
     try:
-        write_text(request, &scan, &out)
+        write_as_given(own_row(request, &scan, NULL), request, &scan, &out)
         return buf_ptr(&out)[:buf_len(&out)]
     finally:
         buf_free(&out)
@@ -239,7 +272,7 @@ cdef bytes converted_request(bytes asked, int64_t now_ms, bint is_absolute, int6
     try:
         if is_absolute:
             made = with_absolute_expiry(row, asked, &scan, now_ms, &out)
-        elif row.effect == EFFECT_EXPIRE_AT or asked.startswith(WITH_EXPIRY_FLAGS, 4):
+        elif may_have_expiry(row):
             made = with_expiry(row, asked, &scan, now_ms // 1000, False, ahead_s, &out)
         else:
             return asked

@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import time
 from unittest.mock import Mock
 
 import pytest
@@ -112,3 +113,15 @@ def test_a_set_in_the_outbox_gains_no_time_when_the_clock_is_set_back():
             wait_for(lambda: client.call(b"add lasting 0 0 1\r\n1") == b"NOT_STORED\r\n", 30)
             assert store.call(b"mg lasting t") == b"HD t-1\r\n"
             assert 500 < int(store.call(b"mg waiting t")[4:]) < 1100
+
+
+@pytest.mark.parametrize("racks", [1, 2], ids=["lone node", "fan-out"])
+def test_expiry_without_the_log_survives_a_correction_of_the_clock(racks):
+    layout, conf = {"dc1": {f"r{at}": "o" for at in range(racks)}}, {"data_store": "memcache", "replication": "fanout"}
+    with running_cluster(layout, prepare=lambda nodes: list(map(give_own_clock, nodes)), **conf) as cluster:
+        for node in cluster.nodes:
+            set_clock(node, -3600)
+        with Text(cluster.nodes[0].host) as client:
+            for key, expiry in (b"relative", 1000), (b"absolute", int(time.time()) - 3600 + 1000):
+                replies = [client.call(b"add %b 0 %d 1\r\n1" % (key, expiry)).strip() for _ in range(2)]
+                assert replies == [b"STORED", b"NOT_STORED"]

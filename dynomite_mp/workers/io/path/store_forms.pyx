@@ -13,6 +13,7 @@ cimport cython
 from cpython.ref cimport Py_INCREF
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
+from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.membership.route cimport PLAN_AT_PRIMARY
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_forget, buf_free, buf_init, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
@@ -60,7 +61,7 @@ cdef class StoreForms:
                 request_scan_reset(&scan)
                 self.protocol.next_request(p, n, &scan)
             buf_clear(&self.bare)
-            self.protocol.for_store(p, self.typed.scan if is_typed else &scan, &self.bare)
+            self.protocol.for_store(p, self.typed.scan if is_typed else &scan, unix_ns() // 1_000_000_000, &self.bare)
             p, n = buf_ptr(&self.bare), buf_len(&self.bare)
         if row.has_ids:
             original = Original.__new__(Original)
