@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Final
 
+from dynomite_mp.backup import disk_snapshot
 from dynomite_mp.backup.cluster import ASKED_AT_ONCE, Cluster, Member, Report, members_of
 from dynomite_mp.backup.connection import Connection
 from dynomite_mp.backup.currency import has_begun_sync
@@ -331,7 +332,7 @@ class Creation:
             try:
                 connection = stack.enter_context(self._cluster.open_datastore(member))
                 source = _Source(connection, manifest, self._progress, self._cluster.now_ms)
-                source.start(needs_snapshot=follows or self._options.pauses)
+                source.start(needs_snapshot=self._options.pauses)
             finally:
                 started.release()
             started_ms, digest, size_bytes = self._cluster.now_ms(), hashlib.sha256(), 0
@@ -350,7 +351,7 @@ class Creation:
                 self.replicas[name] = member, source.replica
                 stack.pop_all()
         return BackupFile(
-            name, member.id, ranges, has_local_keys, "snapshot" if source.replica else "scan", source.label,
+            name, member.id, ranges, has_local_keys, "snapshot" if source.is_snapshot else "scan", source.label,
             {str(database): count for database, count in sorted(source.saved.items())}, size_bytes, digest.hexdigest(),
             started_ms, self._cluster.now_ms(), source.replica.offset if source.replica else 0, is_stale,
         )  # fmt: skip
@@ -403,18 +404,30 @@ class _Source:
         self._sizes = self._server.sizes()
         self.label = self._server.label()
         self.replica: Replica | None = None
+        self._from_disk: Iterator[Batch] | None = None
         self.saved = Counter[int]()
+
+    @property
+    def is_snapshot(self) -> bool:
+        return self.replica is not None or self._from_disk is not None
 
     def start(self, *, needs_snapshot: bool) -> None:
         if isinstance(self._server, RedisServer):
             replica = Replica(self._server.connection)
-            with contextlib.suppress(PsyncRefused):  # a disk engine, or a server that forbids it: scan instead
+            with contextlib.suppress(PsyncRefused):  # a disk engine, or a server that forbids it
                 replica.start(wants_stream=bool(self._manifest.follow_interval_s))
                 self.replica = replica
-        if needs_snapshot and self.replica is None:
+            if self.replica is None and disk_snapshot.begin(self._server, self._progress):
+                self._from_disk = disk_snapshot.batches(self._server, self._progress.batch_keys)
+        if (needs_snapshot and not self.is_snapshot) or (self._manifest.follow_interval_s and self.replica is None):
             raise _Unsuitable(
-                f"{self._server.connection.name} gives no snapshot, which --follow and --pause need",
+                f"{self._server.connection.name} gives no snapshot by PSYNC, which --follow or --pause needs",
                 "choose a rack of Redis or Valkey with --rack, or leave out that option",
+            )
+        if isinstance(self._server, RedisServer) and not self.is_snapshot:
+            self._progress.note(
+                f"{self._server.connection.name} gives no snapshot, so data that moves to another key during the"
+                " backup may be missing"
             )
 
     def rdb(self, ranges: Ranges, has_local_keys: bool) -> Iterator[bytes]:
@@ -429,7 +442,7 @@ class _Source:
                 batches = itertools.chain([next(batches, [])], batches)  # header and libraries precede the first key
                 yield writer.start(reader.header, reader.libraries)
             else:
-                batches = self._scan()
+                batches = self._from_disk or self._scan()
                 yield writer.start(header_of(self._server.rdb_version()), self._server.libraries())
             for batch in batches:
                 selected = select(batch)

@@ -10,7 +10,8 @@ from typing import Final
 from dynomite_mp.protocol.redis.framer import RequestFramer
 
 REDIS_READS: Final = re.compile(
-    rb"(psync|replconf|info|select|scan|dump|pexpiretime|pttl) .*|function (list|dump)", re.IGNORECASE | re.DOTALL
+    rb"(psync|replconf|info|select|scan|dump|pexpiretime|pttl|dynomite\.snapshot) .*|function (list|dump)",
+    re.IGNORECASE | re.DOTALL,
 )
 MEMCACHED_READS: Final = re.compile(rb"(stats|lru_crawler metadump hash|mg [^ \n\0]{1,250} v f t u( b)?)\r")
 LINE_BYTES: Final = 512

@@ -4,6 +4,9 @@ from typing import Final
 
 from dynomite_mp.protocol.redis.requests import request
 
+SNAPSHOT: Final = b"DYNOMITE.SNAPSHOT"
+"""With 0, it begins the connection's snapshot, and replies whether that is ready. With a higher count, it replies with
+the next keys (disk/snapshot.py), and with nil at the end."""
 CAPABILITY: Final = b"large-values"
 LISTEN: Final = request(b"CLIENT", b"CAPA", CAPABILITY)
 

@@ -7,11 +7,12 @@
 
 import os
 import re
+import sqlite3
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynomite_mp.datastore.disk_notices import CAPABILITY
+from dynomite_mp.datastore.disk_notices import CAPABILITY, SNAPSHOT
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.jobs import Jobs, Order
@@ -19,11 +20,13 @@ from dynomite_mp.disk.listing import SYNTAX, Listing
 from dynomite_mp.disk.loans import Job
 from dynomite_mp.disk.script_calls import Query, ScriptCalls
 from dynomite_mp.disk.session import Session
+from dynomite_mp.disk.snapshot import Snapshot
 from dynomite_mp.disk.upkeep import Upkeep
 from dynomite_mp.protocol.redis.commands import Command, command_of
 from dynomite_mp.protocol.redis.replies import (
     OK_LINE,
     Error,
+    Reply,
     array_of,
     elements_of,
     encode_reply,
@@ -100,6 +103,9 @@ class OtherCommands:
     def serve(self, session: Session, words: list[bytes], frame: bytes) -> bytes | None:
         """Return the reply to a command, or None if it was batched and `finish` will return its reply."""
         row = command_of(words)
+        if row is None and words[0] == SNAPSHOT and not session.is_queueing:
+            session.fill_gaps()
+            return encode_reply(self._snapshot(session, words), 2)
         refusal = self._refusal(row, words, frame)
         if session.is_queueing and not (row and row.name in AT_ONCE and not refusal):
             dealings = self._dealings[session]
@@ -169,6 +175,8 @@ class OtherCommands:
 
     def forget(self, session: Session) -> None:
         self._trackers.discard(session)
+        if snapshot := self._upkeep.snapshots.pop(session, None):
+            snapshot.end("its connection was closed")
         self._data.loans.large_values.listeners.discard(session)
         self._unwatch(session, ())
         self.queued_bytes -= sum(map(len, self._dealings.pop(session).queued))
@@ -328,6 +336,19 @@ class OtherCommands:
     def _save(self, _session: Session, _words: Sequence[bytes]) -> bytes:
         self._upkeep.is_hurried = True
         return b"+Background saving started\r\n"
+
+    def _snapshot(self, session: Session, words: Sequence[bytes]) -> Reply:
+        """See disk_notices.SNAPSHOT."""
+        if (most := integer_of(words[-1])) is None or most < 0:
+            return NO_INTEGER
+        if (snapshot := self._upkeep.snapshots.get(session)) is None:
+            try:
+                snapshot = self._upkeep.snapshots[session] = Snapshot(self._data)
+            except (OSError, sqlite3.Error) as problem:
+                return Error(f"ERR no snapshot can begin: {problem}")
+            self._upkeep.is_hurried = True
+        reply = snapshot.page(most) if most and snapshot.has_begun and not snapshot.failure else int(snapshot.has_begun)
+        return Error(f"ERR the snapshot has ended: {snapshot.failure}") if snapshot.failure else reply
 
     def _configure(self, session: Session, words: Sequence[bytes]) -> bytes:
         for name in words[2::2]:

@@ -2,7 +2,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, final
 
 from dynomite_mp.disk.checkpoint import Checkpoint
-from dynomite_mp.disk.engines import Engine
+from dynomite_mp.disk.engines import Rows
 
 @final
 class Records:
@@ -20,7 +20,7 @@ class Records:
     note_large: Callable[[int], None] | None
     """Gets the size of a large value before the fast path reads all of it. See large_values.py."""
 
-    def __init__(self, engine: Engine, seed: bytes) -> None: ...
+    def __init__(self, engine: Rows, seed: bytes) -> None: ...
     @property
     def changed_bytes(self) -> int:
         """The size of what the next checkpoint must write."""

@@ -21,6 +21,7 @@ from dynomite_mp.disk import free_space, layout
 from dynomite_mp.disk.checkpoint import Checkpoint
 from dynomite_mp.disk.data_set import DataSet
 from dynomite_mp.disk.pace import Pace
+from dynomite_mp.disk.snapshot import Snapshot
 from dynomite_mp.errors import StoreError
 
 log = logging.getLogger("dynomite_mp.disk")
@@ -71,6 +72,8 @@ class Upkeep:
         self._is_settling = False  # keys are being written back for a checkpoint
         self.is_hurried = False
         """BGSAVE has requested a checkpoint."""
+        self.snapshots: dict[object, Snapshot] = {}
+        """By connection. The writer's thread reads a copy."""
 
     @property
     def is_busy(self) -> bool:
@@ -120,6 +123,7 @@ class Upkeep:
             "unstored_bytes": records.changed_bytes,
             "engine_reads": records.reads,
             "checkpoints": self._checkpoints,
+            "snapshots": len(self.snapshots),
             "lent_keys": len(records.lent),
             "journal": f"{data.journal.number},{data.journal.size_bytes}",
             "journal_synced": "{},{}".format(*data.journal.synced),
@@ -193,8 +197,13 @@ class Upkeep:
     def _write(self, changes: Checkpoint, state: bytes, segment: int) -> None:
         data = self._data
         data.journal.sync()
-        begun = layout.begun(segment, layout.State.of(state).checkpoint)
+        stored, snapshots = layout.State.of(state), self.snapshots.copy().values()
+        for snapshot in snapshots:
+            snapshot.keep(row for row, _ in changes)
+        begun = layout.begun(segment, stored.checkpoint)
         data.engine.write(itertools.chain([begun], changes, [(layout.STATE_ROW, state)]))
+        for snapshot in snapshots:
+            snapshot.note_checkpoint(stored)
         data.journal.drop_before(segment)
 
     def _look_at_writer(self) -> None:
@@ -218,6 +227,8 @@ class Upkeep:
             log.log(level, "%s", failure or lack or "writes are accepted again")
         self._failure, self._lack = failure, lack
         why = " ".join((failure or lack).split())
+        for snapshot in self.snapshots.values() if why else ():
+            snapshot.end(why)
         self._records.refusal = f"-MISCONF {why}\r\n".encode(errors="replace") if why else None
 
     def _reserve(self, size_bytes: int) -> str:
@@ -298,7 +309,7 @@ class Upkeep:
             if problem is not None or not done.result():
                 self._spaces = self._dropped_from
             self._removed += 0 if problem else done.result()
-        is_free = self._dropping is None and self._unwritten is None and not self._lack
+        is_free = self._dropping is None and self._unwritten is None and not (self._lack or self.snapshots)
         if is_free and self._spaces != self._stored_spaces:
             self._dropped_from = self._stored_spaces
             self._dropping = self._writer.submit(self._drop_some, self._stored_spaces)

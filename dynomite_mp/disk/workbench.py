@@ -134,7 +134,7 @@ class Workbench:
             words += ["--loadmodule", str(MODULE), str(module_end.fileno()), *REPORTED]
             end_with_parent = functools.partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
             inherited = (first_file.fileno(), self._log_fd, module_end.fileno(), module.fileno())
-            preloaded = f"{os.environ.get('LD_PRELOAD', '')} /proc/self/fd/{module.fileno()}"  # a path may have spaces
+            preloaded = f"/proc/self/fd/{module.fileno()} {os.environ.get('LD_PRELOAD', '')}"  # a path may have spaces
             self._process = subprocess.Popen(
                 [options.workbench, *words], preexec_fn=end_with_parent, pass_fds=inherited,
                 env=os.environ | {"LD_PRELOAD": preloaded},

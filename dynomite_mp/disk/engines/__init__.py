@@ -14,9 +14,11 @@ Changes = Iterable[tuple[bytes, bytes | None]]
 """Rows and their values. None deletes a row. No row occurs twice."""
 
 
-class Engine(Protocol):
+class Rows(Protocol):
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]: ...
 
+
+class Engine(Rows, Protocol):
     def after(self, position: bytes, count: int) -> list[tuple[bytes, bytes]]:
         """Return `count` rows with their values, from `position` inclusive. Return fewer only at the end."""
 

@@ -273,6 +273,7 @@ def test_a_disk_engine_with_a_password_is_restored_and_backed_up(source, nodes, 
     assert "gives no snapshot" in fails("backup", "create", tmp_path / "b", "--follow", "--conf", node.conf_path)
     (tmp_path / "password").write_text("secret\n")
     succeeds("backup", "create", tmp_path / "b", "--password-file", tmp_path / "password", *at(node))
+    assert '"snapshot"' in next(tmp_path.glob("b/*/manifest.json")).read_text()
     empty.call("FUNCTION", "FLUSH")
     succeeds("restore", tmp_path / "b", *at(empty))
     assert content(empty) == expected and empty.call("FCALL", "answer", 0) == 42
