@@ -5,7 +5,7 @@ yields exchanges and is sent their replies, so neither the log nor a store's mod
 """
 
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from dynomite_mp.datastore.work import Applied, Executed, Work
 from dynomite_mp.errors import StoreError
@@ -21,6 +21,11 @@ FUNCTIONS: Final = RESERVED + b"functions"
 """Stands for the function libraries, among dirty keys and in the writes that copy them."""
 ALL_KEYS: Final = RESERVED + b"*"
 """Among dirty or changed keys: there are more, and only a full sync finds them."""
+TimedWrite = tuple[Any, ...]
+"""A timestamp, a write, and any fields of the caller."""
+UNFOLDED_MOST: Final = 32
+REPEATED_MOST: Final = 100_000
+"""Writes that are repeated on top of a late overwrite. They run in one transaction, for which all clients wait."""
 MANY_COMMANDS: Final = 16_384
 """A process needs about one heartbeat interval for so many commands."""
 
@@ -314,6 +319,9 @@ class Datastore(Protocol):
 
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         """Take a late overwrite and the later writes of its key, with their times. Return the writes to execute."""
+
+    def folded(self, run: list[TimedWrite]) -> list[TimedWrite]:
+        """Return fewer writes that repeat these of one key. Each has the other fields of the first that it replaces."""
 
     def emptied_by(self, write: Write) -> Collection[int]:
         """The databases whose keys a write without keys deletes or moves."""

@@ -15,8 +15,11 @@ Once a flush or a merged write has replaced the item, the writes that it has rep
 docs/memcached.md states the rules for users.
 """
 
+from collections import Counter
+from itertools import groupby
 from typing import Final
 
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, TimedWrite
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.writes import (
     MARKS,
@@ -41,9 +44,11 @@ from dynomite_mp.protocol.log.entries import (
     Write,
 )
 from dynomite_mp.protocol.memcache.items import put
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 NEVER: Final = -1
+COUNTING: Final = (b"*3\r\n$7\r\nmc:incr", b"*3\r\n$7\r\nmc:decr")
 ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")
 NO_COPY: Final = b"no copy"
 """In the fifth field of a merged change: the sender's item is outdated. In that of a miss: it is logged as a miss, and
@@ -198,7 +203,38 @@ class ItemConflicts:
         if increment:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             return [] if self._is_deleted else [repeated]
-        return [write, *(change for when, change in self._changes if when > timestamp)]
+        later = [one for one in self._changes if one[0] > timestamp]
+        later = folded(later) if len(later) > UNFOLDED_MOST else later
+        if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
+            return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
+        return [write, *(change for _, change in later)]
+
+
+def folded(run: list[TimedWrite]) -> list[TimedWrite]:
+    """See Datastore.folded. A decrement stops at zero, so it is added only to other decrements."""
+    found: list[TimedWrite] = []
+    for head, group in groupby(run, lambda one: _increment_in(one[1])[: len(COUNTING[0])]):
+        items = list(group)
+        counts = Counter(_increment_in(one[1]) for one in items) if head in COUNTING else Counter[bytes]()
+        total = sum(_amount_of(command) * count for command, count in counts.items())
+        if counts and total < 1 << 64:
+            (when, write, *rest), (name, key, _) = items[0], words_in(next(iter(counts)))
+            joined = request(name, key, b"%b %b %d\r\n" % (name.removeprefix(b"mc:"), key, total))
+            at = COMMAND if write[KIND] == REPLAY else EXPECTED
+            items = [(when, (*write[:at], joined, *write[at + 1 :]), *rest)]
+        found += items
+    return found
+
+
+def _amount_of(command: bytes) -> int:
+    """An unusual spelling counts as too large for a sum."""
+    _, key, line = words_in(command)
+    amount = line.removeprefix(b"%b %b " % (line[:4], key)).removesuffix(b"\r\n")
+    return int(amount) if amount.isdigit() else 1 << 64
+
+
+def _increment_in(write: Write) -> bytes:
+    return write[COMMAND] if write[KIND] == REPLAY else write[EXPECTED]
 
 
 def _expires_by(words: Words, timestamp: int) -> bool:

@@ -12,13 +12,13 @@ from hashlib import blake2b
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions, TimedWrite
 from dynomite_mp.datastore.memcached.deadlines import LONG_AGO, deadline_in, replace_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import ItemConflicts
+from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
@@ -93,6 +93,9 @@ class MemcacheStore:
         for when, write in history[1:]:
             rules.note(when, write, False)
         return rules.merge(*history[0], 0, now_ms) or []
+
+    def folded(self, run: list[TimedWrite]) -> list[TimedWrite]:
+        return folded(run)
 
     def emptied_by(self, write: Write) -> Collection[int]:
         return (0,)

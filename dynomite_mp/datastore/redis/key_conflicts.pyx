@@ -11,6 +11,8 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD,
     REPLAY, RESTATE, remembered, reminder_of,
 )
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
+from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.write_parser import Parsed, WriteParser
@@ -25,6 +27,7 @@ cdef enum:
 
 cdef tuple UNASSIGNED = (NEVER, False)
 cdef frozenset REMOVALS = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
+cdef frozenset FOLDED_FAMILIES = frozenset({"counter", MEANINGS.get(b"append", OTHER).family})
 cdef bytes PERSIST = b"*2\r\n$7\r\npersist\r\n"
 cdef object STREAM_ID = re.compile(rb"\d+(-\d+)?")
 cdef frozenset BOUNDS = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})      # of XADD; a number follows
@@ -50,6 +53,7 @@ cdef class KeyConflicts:
     """
 
     cdef bint has_partial_ids       # XADD takes an id without its sequence number, as from Redis 7.0
+    cdef bint folds                 # long runs of repeated writes; a hand-over could not recognise the single ones
     cdef bint is_set                # the last overwrite has left a value
     cdef int64_t last, overwritten, expiry_set
     cdef object deadline            # of the last overwrite or change of the expiry, on any side
@@ -62,7 +66,8 @@ cdef class KeyConflicts:
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
     cdef dict popped                # how often this side has popped each element from before the partition
 
-    def __init__(self, bint has_partial_ids=True):
+    def __init__(self, bint has_partial_ids=True, bint folds=True):
+        self.folds = folds
         self.has_partial_ids, self.deadline, self.stream_ms = has_partial_ids, 0, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
@@ -138,7 +143,9 @@ cdef class KeyConflicts:
     cdef forget_until(self, int64_t timestamp, tuple overwrite):
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
         self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
-        if self.writes and self.writes[0][0] <= timestamp:
+        if len(self.writes) > REPEATED_MOST and self.writes[-1][0] > timestamp and not (self.assigned or self.added):
+            del self.writes[:bisect_right(self.writes, timestamp, key=FIRST)]       # too many to parse again
+        elif self.writes and self.writes[0][0] <= timestamp:
             later = later_than(self.writes, timestamp)
             self.writes, self.families, self.assigned, self.added = [], set(), {}, {}
             for when, write in later:
@@ -201,7 +208,7 @@ cdef class KeyConflicts:
         is_gone = (is_concurrent and 0 < self.deadline <= now_ms) or 0 < deadline <= now_ms
         self.note_life(timestamp, write)
         if 0 < write[DEADLINE] <= now_ms:
-            again = replayed(survivors_of(self.writes, write[DEADLINE]))
+            again = self.repeated(survivors_of(self.writes, write[DEADLINE]))
             return None if again is None else [write, *again]
         return None if is_gone else [write]  # a renewal brings the key back
 
@@ -216,12 +223,18 @@ cdef class KeyConflicts:
         elif changes:  # no earlier deadline may delete the key on the way
             first = [without_deadline(write)]
             later = [one for one in later if not changes_expiry(one[1])] + changes[-1:]
-        again = replayed(later)
+        again = self.repeated(later)
         if again is None:
             return None
         self.note_life(timestamp, write)
         self.forget_until(timestamp, write)
         return [*first, *again]
+
+    cdef list repeated(self, list writes):
+        """Like `replayed`. None also if they are too many. The order of fractions matters to other datacenters."""
+        if self.folds and len(writes) > UNFOLDED_MOST and self.families <= FOLDED_FAMILIES:
+            writes = folded(writes, len(writes) > REPEATED_MOST)
+        return None if len(writes) > REPEATED_MOST else replayed(writes)
 
     cdef list created(self, int64_t timestamp, tuple write):
         """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
@@ -229,7 +242,7 @@ cdef class KeyConflicts:
         earlier = (one for when, one in self.writes if when <= timestamp and not 0 < one[DEADLINE] * 1000 <= timestamp)
         if self.is_set or not self.writes or any(one[KIND] == CREATE or self.families - {"counter"} for one in earlier):
             return kept
-        again = replayed(self.writes)
+        again = self.repeated(self.writes)
         _, database, keys, _, _, _ = write
         removal = REPLAY, database, keys, request(b"UNLINK", split_name(keys[0])[1]), b"", 0
         return None if again is None else [removal, *kept, *again]
@@ -244,7 +257,7 @@ cdef class KeyConflicts:
         if is_set or not added or any(one[KIND] == CREATE and when <= timestamp for when, one in added):
             return kept
         removal = REPLAY, write[DATABASE], write[KEYS], request(b"HDEL", found.head[1], field), b"", 0
-        return [removal, *kept, *(replayed(added) or ())]
+        return None if len(added) > REPEATED_MOST else [removal, *kept, *(replayed(added) or ())]
 
     cdef list removed(self, tuple write, Parsed found):
         _, database, keys, _, _, _ = write

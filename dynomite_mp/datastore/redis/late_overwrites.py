@@ -90,7 +90,7 @@ def discards_value(write: Write, now_ms: int) -> bool:
 def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
     """See Datastore.merge_late."""
     (timestamp, overwrite), *later = history
-    if any(write[KIND] == OVERWRITE and when > timestamp for when, write in later):
+    if any(write[KIND] in (OVERWRITE, RELOAD) and when > timestamp for when, write in later):
         return []
     later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)), key=itemgetter(0))
     _, database, keys, _, _, deadline = overwrite

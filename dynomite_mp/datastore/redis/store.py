@@ -5,13 +5,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions, TimedWrite
 from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, renames, torn_file
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
+from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import joined_strings
@@ -145,7 +146,10 @@ class RedisStore:
         return late_overwrites.attempt_of(command, now_ms)
 
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
-        return late_overwrites.merge_late(self.conflicts(), history, now_ms)
+        return late_overwrites.merge_late(KeyConflicts(self._has_expiretime, folds=False), history, now_ms)
+
+    def folded(self, run: list[TimedWrite]) -> list[TimedWrite]:
+        return folded(run)
 
     def emptied_by(self, write: Write) -> Collection[int]:
         return emptied_by(write)

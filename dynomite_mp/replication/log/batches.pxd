@@ -23,7 +23,7 @@ cdef class Batches:
     cdef Overwrites _overwrites
     cdef LaterWrites _later
     cdef object _exchange, _term, _executor, _clock_ms
-    cdef dict _renamed
+    cdef dict _needs_log
     cdef public object waiting
     cdef public Batch running
 

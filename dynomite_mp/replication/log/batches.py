@@ -53,7 +53,7 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, missed_by
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
@@ -84,7 +84,7 @@ class Batches:
         self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
-        self._renamed: dict[int, int] = {}  # by origin: the blind request whose key has linked keys
+        self._needs_log: dict[int, int] = {}  # by origin: the last blind request for which the log must be read
         self._positions = Positions(env, shard, copy)
         self._merges = Merges(env, copy, self._executor, self._positions.place)
         newest = copy.log.read(copy.log.last, 0) if env.remote and exchange is None else []
@@ -103,6 +103,7 @@ class Batches:
         self._later.forget_old(self._env.wall_us())
         self._executor.forget_old(self._env.wall_ms())
         self._missed = {origin: one for origin, one in self._missed.items() if one.scan.is_used}
+        self._needs_log = {origin: last for origin, last in self._needs_log.items() if origin in self._missed}
         for missed in self._missed.values():
             missed.scan.is_used = False
         self._merges.forget_unused()
@@ -163,7 +164,7 @@ class Batches:
             if asked.request.kind == MERGE and batch.works and self._merges.flush_in(asked.request):
                 break
             missed = self._missed.get(asked.origin) if asked.request.kind == BLIND and batch.works else None
-            if missed is not None and missed.are_linked(asked.request.payload):
+            if missed is not None and missed.covers(asked.request) and missed.are_linked(asked.request.payload):
                 break  # every write of the linked keys must be in the log
             if not is_unlogged:
                 yield from self._add_other(batch, self._pop())
@@ -273,14 +274,14 @@ class Batches:
         missed = self._missed.get(origin)
         if missed is None or not missed.covers(request):
             outbox = [one.request for one in self.waiting if one.origin == origin and one.request.kind == BLIND]
-            missed = self._missed[origin] = missed_by(outbox, self._copy, self._began_us)
-        return missed.read_some()
+            missed = self._missed[origin] = MissedWrites(self._copy, origin, outbox, self._began_us)
+        return missed.read_some(self._later.recent)
 
     def _is_recent(self, origin: int, blind: Request) -> bool:
-        """Whether the memory has all that it must be compared with. Only the log has a renamed key's overwrites."""
+        """Whether the memory has all that it must be compared with."""
         acknowledged = _acknowledgement(origin, blind)
-        is_renamed = self._renamed.get(origin) == blind.number
-        return not is_renamed and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
+        needs_log = blind.number <= self._needs_log.get(origin, 0)
+        return not needs_log and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
     def _postpone_merges(self) -> None:
         for origin in dict.fromkeys([asked.origin for asked in self.waiting if asked.request.kind == REMOTE]):
@@ -319,35 +320,31 @@ class Batches:
         writes, acknowledged = request.payload, _acknowledgement(origin, request)
         work = self._executor.prepare_writes(writes)
         losing = self._overwrites.newer_among(work.keys, acknowledged)
-        missed = None if self._is_recent(origin, request) else self._missed[origin]
-        if missed is None:
-            later, has_links = self._later.meeting(work.keys, acknowledged, None), False
-            if later and self._later.linked_to(work.keys, later):
-                self._renamed[origin] = request.number
-                return False
-        else:
-            self._renamed.pop(origin, None)
-            dropped = missed.outdated(writes, acknowledged, self._env)
+        timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
+        overtaking = None
+        if not self._is_recent(origin, request):
+            missed = self._missed[origin]
+            dropped, overtaking = missed.outdated(writes, acknowledged, self._env), missed.overtaking
             writes = [write for write in writes if write[KEYS][0] not in dropped]
-            losing |= dropped | missed.overwritten(work.keys, acknowledged)
-            if has_links := missed.are_linked(writes):
-                later = self._later.through_links(work.keys, acknowledged, missed)
-            else:
-                later = self._later.meeting([key for key in work.keys if key not in losing], acknowledged, missed)
-        if later:
+            losing |= missed.overwritten(work.keys, acknowledged)
+        elif recent := self._later.meeting(work.keys, acknowledged):
+            overtaking = self._later.overtaking(origin, request, recent)
+            if overtaking is None:
+                self._needs_log[origin] = max(self.numbers_of(origin))
+                return False
+        if overtaking is not None:
             overwritten_us = self._overwrites.last_times(work.keys)
-            writes = self._later.on_top(writes, acknowledged, later, losing, overwritten_us, has_links, self._env)
+            writes, later = self._later.on_top(writes, acknowledged, overtaking, losing, overwritten_us, self._env)
+            for _, when, _, own in later:  # the next late overwrite must find this one before what has overtaken both
+                timestamp = min(timestamp, when - 1) if when > acknowledged.likely_us else timestamp
+                batch.remote_writes += len(own)
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         written = work.keys
         if request.number <= self._copy.origins.get(origin, 0) and self._unlogged.are_restated:
             work, written = self._executor.prepare_writes(as_kept(writes)), []
-        elif losing or later:
+        elif losing or overtaking is not None:
             work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
-        timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
-        for one in later:  # the next late overwrite must find this one before the writes that have overtaken both
-            if one.started_us > acknowledged.likely_us:
-                timestamp = min(timestamp, one.started_us - 1)
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)
         batch.overwrites.append((origin, timestamp, True, written))

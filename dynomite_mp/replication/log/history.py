@@ -6,12 +6,12 @@ The log has both, so they need no replication of their own, and any new leader c
 from array import array
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Conflicts, Job
+from dynomite_mp.datastore.interface import UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     COMMAND,
@@ -46,6 +46,7 @@ from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
+LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
 NOTE_BYTES: Final = 300  # in memory, beside its content
 
 
@@ -112,6 +113,9 @@ class KeyHistory:
     conflicts: Conflicts
     existed: bool
     """The leader had the key when the logs diverged."""
+    notes: int = 0
+    loaded_until: int | None = -1
+    """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
 
 
 class Merge:
@@ -152,8 +156,8 @@ class Merge:
             rows = copy.log.changes.get([ALL_KEYS]).values()
             self._flushed_us = max((one.timestamp for one in rows if one.seq > since), default=0)
 
-    def read_some(self) -> bool:
-        """Return whether it has reached the end of the log."""
+    def read_some(self, keys: Collection[bytes] = ()) -> bool:
+        """Return whether it has reached the end of the log, and has loaded the histories of these keys."""
         log = self._copy.log
         if self.scan.seq + 1 < log.first:  # the table of changed keys has taken the place of those entries
             self._first, self.is_complete = log.first, False
@@ -161,8 +165,12 @@ class Merge:
         if notes:
             self._scratch.add(notes)
             if self._loaded_bytes > self._most_bytes:  # between two entries, the log has all that was merged
-                self._loaded, self._loaded_bytes = {}, 0
-        return self.scan.seq >= log.last
+                kept = {key: one for key, one in self._loaded.items() if key in keys or one.notes > LOADED_AT_ONCE}
+                self._loaded, self._loaded_bytes = kept, 0
+        left = LOADED_AT_ONCE if self.scan.seq >= log.last else 0
+        for key in keys:
+            left -= self._load(key, left) if left else 0
+        return left > 0
 
     def _read(self, entry: Entry) -> Iterator[Note]:
         absent = set(entry.absent)
@@ -188,7 +196,8 @@ class Merge:
                         self._merged.add(key)
                     needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
                     note = pack((timestamp, write, is_merged, needs_value))
-                    if history := self._loaded.get(key):
+                    if (history := self._loaded.get(key)) and history.loaded_until is None:
+                        history.notes += 1
                         history.conflicts.note(timestamp, write, is_merged)
                         self._loaded_bytes += NOTE_BYTES + len(note)
                     yield key, NoteKind.WRITE, entry.seq, timestamp, note
@@ -209,15 +218,35 @@ class Merge:
             missing = set((yield from self._copy.datastore.missing(new)))
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
+    def _load(self, key: bytes, most: int) -> int:
+        """Load some more of a key's notes, and return their number."""
+        history = self._loaded.get(key)
+        after = history.loaded_until if history else -1
+        page = [] if after is None else self._scratch.page(key, after, most)
+        for _, note in page:
+            timestamp, write, is_merged, existed = unpack(note)
+            if history is None:
+                history = self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
+            history.conflicts.note(timestamp, write, is_merged)
+            self._loaded_bytes += NOTE_BYTES + len(note)
+        if history is not None:
+            history.notes, history.loaded_until = history.notes + len(page), page[-1][0] if len(page) == most else None
+        return len(page)
+
     def _history_of(self, key: bytes) -> KeyHistory | None:
-        if key not in self._loaded:
-            for note in self._scratch.get(key, 0, UNLIMITED)[0]:
-                timestamp, write, is_merged, existed = unpack(note)
-                if key not in self._loaded:
-                    self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
-                self._loaded[key].conflicts.note(timestamp, write, is_merged)
-                self._loaded_bytes += NOTE_BYTES + len(note)
+        self._load(key, UNLIMITED)
         return self._loaded.get(key)
+
+    def _without_replaced(self, writes: list[Write]) -> list[Write]:
+        """Each overwrite reads the later writes of its key. So of a busy key, only an operation's last one counts."""
+        busy = (at for at, one in enumerate(writes) if one[KIND] == OVERWRITE and self.cost_of([one]) > UNFOLDED_MOST)
+        last = {writes[at][KEYS]: at for at in busy}
+        return [one for at, one in enumerate(writes) if at >= last.get(one[KEYS], 0)]
+
+    def cost_of(self, writes: Iterable[Write]) -> int:
+        """Return how many writes of this side may have to be repeated on top of these."""
+        keys = {key for one in writes if one[KIND] in (OVERWRITE, CREATE) for key in one[KEYS]}
+        return sum(self._loaded[key].notes for key in keys if key in self._loaded)
 
     def _conflicts_of(self, key: bytes) -> Conflicts:
         history = self._history_of(key)
@@ -272,7 +301,8 @@ class Merge:
         replays: dict[tuple[bytes, ...], list[Write]] = {}
         for write in (write for write in operation[WRITES] if write[KIND] == REPLAY):
             replays.setdefault(write[KEYS], []).append(write)
-        for write in (part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole)):
+        parts = [part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole)]
+        for write in self._without_replaced(parts):
             keys = write[KEYS]
             if write[KIND] == OVERWRITE and keys and self._is_outdated(write, operation[TIMESTAMP]):
                 continue

@@ -12,4 +12,4 @@ cdef class LaterWrites:
     cdef int64_t _recent_us, _recent_after
 
     cpdef bint covers(self, Acknowledgement acknowledged) noexcept
-    cpdef list meeting(self, keys, Acknowledgement acknowledged, missed)
+    cpdef list meeting(self, keys, Acknowledgement acknowledged)

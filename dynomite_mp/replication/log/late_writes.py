@@ -11,7 +11,7 @@ that the overwrite's coordinator had seen does not. A write that replaces the ke
 
 import logging
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -22,24 +22,24 @@ from dynomite_mp.protocol.log.entries import (
     KIND,
     OVERWRITE,
     TIMESTAMP,
-    Operation,
     Write,
     entry_of,
 )
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, may_write_any_key, rows_about
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, rows_about
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.overtaking import Later, Overtaking
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
 from dynomite_mp.replication.log.restated_overwrites import restated_in
 
 log = logging.getLogger("dynomite_mp.io")
 
 KEPT_US: Final = 1_000_000
-NO_KEYS: Final = Keys()
+READ_AT_ONCE_BYTES: Final = 16 << 10  # for one request; beyond that, one pass serves all that wait
 
 
 class Transaction(NamedTuple):
@@ -64,12 +64,13 @@ def _set_aside(writes: Sequence[Write], env: Environment) -> None:
 class MissedWrites:
     """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
 
-    def __init__(self, copy: LocalCopy, since: int, keys: Iterable[bytes], began_us: int) -> None:
+    def __init__(self, copy: LocalCopy, origin: int, outbox: Sequence[Request], began_us: int) -> None:
+        since = min(one.since for one in outbox)
         self.scan = Scan(since, since)
-        self._copy = copy
-        self._transactions: dict[bytes, list[Transaction]] = {key: [] for key in (*keys, ALL_KEYS)}
-        self._linked: set[bytes] = set()  # the writes of their linked keys are noted too
-        self._keys = set(self._transactions)
+        self._copy, self._origin, self._outbox = copy, origin, outbox
+        self._numbers = {one.number for one in outbox}
+        self._keys = {write[KEYS][0] for one in outbox for write in one.payload}
+        self.overtaking = Overtaking(copy.datastore, origin, outbox)
         self._overwrites: dict[bytes, Overwrite] = {
             key: (timestamp, origin, copy.clean + 1, is_blind)
             for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader restates nothing
@@ -79,33 +80,27 @@ class MissedWrites:
         """The log has every write from this time on."""
 
     def covers(self, request: Request) -> bool:
-        return request.since >= self.scan.since and self._keys.issuperset(one[KEYS][0] for one in request.payload)
+        return request.number in self._numbers
 
-    def read_some(self) -> bool:
+    def read_some(self, recent: Iterable[Transaction]) -> bool:
         """Return whether it has reached the end of the log."""
-        for entry in self.scan.next_entries(self._copy.log):
-            times = [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
+        last, log = self.scan.seq, self._copy.log
+        attempts = {one.seq: one.attempts for one in recent if one.seq > last} if last < log.last else {}
+        for entry in self.scan.next_entries(log):
+            if entry.seq > last + 1:  # the table of changed keys stands for all before a gap
+                self.overtaking = Overtaking(self._copy.datastore, self._origin, self._outbox)
+            last, times = entry.seq, [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
             self.known_us = min(self.known_us, max(times) or self.known_us)
-            restated = restated_in(entry)
-            keys = self._transactions.keys() & entry.keys
-            keys |= {ALL_KEYS} if may_write_any_key(entry) else set()
-            for key in keys:
-                self._transactions[key].append(Transaction(max(times), entry.seq, NO_KEYS, {}))
-            for origin, _, timestamp, reply, writes, _ in (*entry.operations, *restated) if keys else restated:
-                for write in writes:
-                    if self._copy.datastore.leaves_shard(write):
-                        self._linked.update(keys.intersection(write[KEYS]))
-                    for key, other in self._copy.datastore.linked_keys(write, self._transactions):
-                        self._linked.add(key)
-                        self._transactions.setdefault(other, [])
-                overwritten = (key for write in writes if write[KIND] == OVERWRITE for key in write[KEYS])
-                replaced = self._keys.intersection(overwritten)
+            self.overtaking.read(entry, attempts.get(entry.seq, {}))
+            operations = () if self._keys.isdisjoint(entry.keys) else entry.operations
+            for origin, _, timestamp, reply, writes, _ in (*operations, *restated_in(entry)):
+                replaced = self._keys.intersection(key for one in writes if one[KIND] == OVERWRITE for key in one[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
-        return self.scan.seq >= self._copy.log.last
+        return self.scan.seq >= log.last
 
     def are_linked(self, writes: Sequence[Write]) -> bool:
         """Whether the key of one of these overwrites has linked keys."""
-        return any(write[KEYS][0] in self._linked for write in writes)
+        return self.overtaking.are_linked([write[KEYS][0] for write in writes])
 
     def is_complete(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.since + 1 >= self._copy.log.first
@@ -136,15 +131,6 @@ class MissedWrites:
             return set(keys)
         return losing
 
-    def meeting(self, keys: Iterable[bytes]) -> Iterator[Transaction]:
-        return chain.from_iterable(self._transactions.get(key, ()) for key in (*keys, ALL_KEYS))
-
-
-def missed_by(outbox: Sequence[Request], copy: LocalCopy, began_us: int) -> MissedWrites:
-    """One pass over the log serves all requests of an outbox."""
-    keys = (write[KEYS][0] for request in outbox for write in request.payload)
-    return MissedWrites(copy, min(request.since for request in outbox), keys, began_us)
-
 
 class LaterWrites:
     """The leader's recent transactions, by time."""
@@ -161,82 +147,52 @@ class LaterWrites:
     def covers(self, acknowledged: Acknowledgement) -> bool:
         return acknowledged.earliest_us >= self._recent_us or acknowledged.since >= self._recent_after
 
-    def meeting(
-        self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites | None
-    ) -> list[Transaction]:
-        """Return the later transactions that name one of these keys, oldest first."""
-        since, timestamp = acknowledged.since, acknowledged.earliest_us
-        found = {one.seq: one for one in missed.meeting(keys) if one.started_us > timestamp} if missed else {}
+    def meeting(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> list[Transaction]:
+        """Return the later transactions that name one of these keys, newest first."""
+        found = []
         for one in reversed(self.recent):
-            if one.started_us <= timestamp:
+            if one.started_us <= acknowledged.earliest_us or one.seq <= acknowledged.since:
                 break
             if one.keys.has(ALL_KEYS) or one.keys.among(keys):
-                found[one.seq] = one
-        return [found[seq] for seq in sorted(found) if seq > since] if found else []
+                found.append(one)
+        return found
 
-    def _operations(self, later: Sequence[Transaction]) -> Iterator[Operation]:
-        for one in later:
-            for entry in map(entry_of, self._copy.log.read(one.seq, 0)):
-                yield from (*entry.operations, *restated_in(entry))
-
-    def linked_to(self, keys: Iterable[bytes], later: Sequence[Transaction]) -> set[bytes]:
-        """Return the keys that those transactions link to one of these keys, also through other keys."""
-        later = [one for one in later if len(one.keys) != 1 or one.keys.has(ALL_KEYS)]
-        writes = (write for *_, effects, _ in self._operations(later) for write in effects if len(write[KEYS]) != 1)
-        known = set(keys)
-        linked: set[bytes] = set()
-        for write in writes:
-            new = {other for _, other in self._copy.datastore.linked_keys(write, known)}
-            known |= new
-            linked |= new
-        return linked
-
-    def through_links(
-        self, keys: Sequence[bytes], acknowledged: Acknowledgement, missed: MissedWrites
-    ) -> list[Transaction]:
-        """Like `meeting`, also for the linked keys."""
-        found: dict[int, Transaction] = {}
-        new = known = set(keys)
-        while new:
-            later = self.meeting(list(new), acknowledged, missed)
-            found |= {one.seq: one for one in later}
-            new = self.linked_to(new, later) - known
-            known |= new
-        return [found[seq] for seq in sorted(found)]
+    def overtaking(self, origin: int, request: Request, later: Sequence[Transaction]) -> Overtaking | None:
+        """Return None if the log must be read: the entries are large, or only it has the overwrites of a linked key."""
+        found, size_bytes = Overtaking(self._copy.datastore, origin, [request]), 0
+        for one in reversed(later):
+            for packed in self._copy.log.read(one.seq, 0):
+                if (size_bytes := size_bytes + len(packed)) > READ_AT_ONCE_BYTES:
+                    return None
+                found.read(entry_of(packed), one.attempts)
+        return None if found.are_linked([write[KEYS][0] for write in request.payload]) else found
 
     def on_top(
-        self, writes: Sequence[Write], acknowledged: Acknowledgement, later: Sequence[Transaction], losing: set[bytes],
-        overwritten_us: Mapping[bytes, int], has_links: bool, env: Environment,
-    ) -> list[Write]:  # fmt: skip
-        """Return the overwrites, each followed by the later writes of its key. An overwrite is left out if those
-        cannot be repeated, if its database was flushed later, or if its key is among `losing`.
+        self, writes: Sequence[Write], acknowledged: Acknowledgement, overtaking: Overtaking, losing: set[bytes],
+        overwritten_us: Mapping[bytes, int], env: Environment,
+    ) -> tuple[list[Write], list[Later]]:  # fmt: skip
+        """Return the overwrites, each followed by the later writes of its key; and the operations of those writes. An
+        overwrite is left out if they cannot be repeated, if its database was flushed later, or if its key is `losing`.
 
-        `overwritten_us`: the time of each key's last overwrite. `later` lacks the transactions that only overwrite.
-        `has_links`: `later` has every write of the linked keys.
+        `overwritten_us`: the time of each key's last overwrite. `recent` lacks the transactions that only overwrite.
         """
-        now_ms = env.wall_ms()
+        writes = [one for one in writes if one[KEYS][0] not in losing or overtaking.are_linked(one[KEYS])]
+        if busy := overtaking.too_busy([one[KEYS][0] for one in writes]):
+            _set_aside([one for one in writes if one[KEYS][0] in busy], env)
+            writes = [one for one in writes if one[KEYS][0] not in busy]
+        keys, now_ms = [one[KEYS][0] for one in writes], env.wall_ms()
+        if not (later := overtaking.later_than(acknowledged, keys)):
+            return [one for one in writes if one[KEYS][0] not in losing], later
+        env.note_many(sum(len(own) for *_, own in later))
         age_ms = now_ms - acknowledged.latest_us // 1000
         # A node that has crashed is unreachable at once, and can be back before `silence_ms` has passed.
         is_stranded = age_ms >= min(env.limits.silence_ms, env.now_ms - env.peers.reachable_since_ms)
-        if not (has_links or is_stranded) and losing.issuperset(write[KEYS][0] for write in writes):
-            return []
+        has_links = overtaking.are_linked(keys)
         histories = KeyHistories(self._copy.datastore, writes, acknowledged, has_links, now_ms, is_stranded)
-        for one in later if has_links else ():
-            for packed in self._copy.log.read(one.seq, 0):
-                histories.note_deadlines(entry_of(packed).present)
-        for operation in self._with_attempts(later):
+        histories.note_deadlines(overtaking.deadlines if has_links else {})
+        for operation in later:
             histories.add(*operation)
         if histories.moved:
             _set_aside(histories.moved, env)
         histories.drop_overwritten(overwritten_us)
-        return histories.merged(losing, later[-1].started_us // 1000)
-
-    def _with_attempts(self, later: Sequence[Transaction]) -> Iterator[tuple[int, int, bytes | None, Sequence[Write]]]:
-        """Yield each operation's origin, time, reply and writes. Those include its attempts to change a deadline."""
-        for one in later:
-            for origin, number, when, reply, writes, _ in self._operations([one]):
-                merged = list(writes)
-                for place, command in reversed(one.attempts.get((origin, number), ())):
-                    if attempt := self._copy.datastore.attempt_of(command, when // 1000):
-                        merged.insert(place, attempt)
-                yield origin, when, reply, merged
+        return histories.merged(losing, max(when for _, when, _, _ in later) // 1000), later

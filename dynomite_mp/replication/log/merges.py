@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from dynomite_mp.datastore.interface import Executor, Job
+from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Executor, Job
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, VALUES
@@ -15,6 +15,7 @@ from dynomite_mp.replication.log.history import Merge
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
+READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
 MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
 
@@ -58,11 +59,11 @@ class Merges:
         """Read a few more of the entries that the request is compared with. Return whether none is left."""
         source = self._source_of(request)
         if (flush := self.flush_in(request)) is None:
-            return source.merge.read_some()
+            return source.merge.read_some(_keys_of(request))
         if source.flush is None or source.flush[0] != request.number:
             timestamp = min(flush[TIMESTAMP], self._env.wall_us())
             source.flush = request.number, LaterKeys(self._env, self._copy, timestamp, request.since)
-        return source.merge.read_some() & source.flush[1].read_some()
+        return source.merge.read_some(_keys_of(request)) & source.flush[1].read_some()
 
     def add_own_flush(self, batch: Batch, work: Work, origin: int, request: Request, source: int, clock: int) -> None:
         """Store a flush among the origins, where other datacenters and a hand-over find it without the log.
@@ -104,7 +105,12 @@ class Merges:
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)
                     continue
+                if (cost := merge.cost_of(operation[WRITES])) > MANY_COMMANDS:
+                    self._env.note_many(min(cost, REPEATED_MOST))
                 writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
+                if writes:
+                    batch.remote_writes += cost // READ_PER_WRITE
+                    yield from self._copy.datastore.pause() if cost > MANY_COMMANDS else ()
                 wanted += keys
                 head: tuple[int, int, int, bytes | None] = operation[:4]
                 batch.add(self._executor.prepare_writes(writes), *head, source)
@@ -123,3 +129,9 @@ class Merges:
         if self._env.remote and (misses := later.misses()):
             batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)
         batch.has_commands = True
+
+
+def _keys_of(request: Request) -> dict[bytes, None]:
+    if request.kind == VALUES:
+        return dict.fromkeys(request.payload[2])
+    return {key: None for one in request.payload[1] for write in one[WRITES] for key in write[KEYS]}

@@ -130,6 +130,9 @@ class Scratch(Protocol):
         """Return the key's notes behind that entry, in order. Of the kind WRITE, only the last `most_bytes` count.
         If there are more, also return the sequence number and the clock of the last one that is left out."""
 
+    def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
+        """Return the key's first notes of the kind WRITE behind that number, with their numbers. Those begin at 0."""
+
 
 class Disk(Protocol):
     """The files of one shard."""

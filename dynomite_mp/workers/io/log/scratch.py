@@ -23,6 +23,7 @@ CREATE TABLE notes (key BLOB, kind INTEGER, number INTEGER, seq INTEGER, clock I
 CREATE INDEX by_key ON notes (key, kind, number);
 """
 LATEST: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind = 0 ORDER BY number DESC"
+PAGE: Final = "SELECT number, sum, note FROM notes WHERE key = ? AND kind = 0 AND number > ? ORDER BY number LIMIT ?"
 OTHERS: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind > 0"
 OVERWRITTEN: Final = "DELETE FROM notes WHERE key = ? AND kind < 2 AND number < ? AND clock <= ?"
 REPLACED: Final = "DELETE FROM notes WHERE key = ? AND kind = ? AND number < ?"
@@ -68,9 +69,18 @@ class ScratchFile:
                     omitted = row[1:3] if row[1] > since else None
                     break
                 rows.append(row)
-        if not all(is_intact(row[4], row[3]) for row in rows):
-            raise OSError(errno.EIO, "the scratch file of the merge history is damaged")
-        return [row[4] for row in sorted(rows)], omitted
+        return [_checked(row[4], row[3]) for row in sorted(rows)], omitted
+
+    def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
+        with _as_os_error():
+            rows = self._connection.execute(PAGE, (key, after, count))
+            return [(number, _checked(note, checksum)) for number, checksum, note in rows]
+
+
+def _checked(note: bytes, checksum: int) -> bytes:
+    if not is_intact(note, checksum):
+        raise OSError(errno.EIO, "the scratch file of the merge history is damaged")
+    return note
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 import functools
 import random
-from types import SimpleNamespace
 
 import pytest
 
@@ -10,14 +9,14 @@ from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
 from dynomite_mp.datastore.redis.late_overwrites import attempt_of, merge_late
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.log.entries import DEADLINE, MODIFY, OVERWRITE, Entry
-from dynomite_mp.protocol.log.messages import AT_MAJORITY
-from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, BLIND
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
-from dynomite_mp.replication.log.late_writes import NO_KEYS, LaterWrites, Transaction
+from dynomite_mp.replication.log.overtaking import Overtaking
 from dynomite_mp.replication.log.overwrites import Acknowledgement, packed_uncertainty
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
@@ -202,12 +201,13 @@ def test_a_later_flush_stays():
 def test_a_write_without_keys_ends_only_the_sets_of_the_databases_that_it_empties(command, kept):
     sets = [(OVERWRITE, number, (named(number, b"k"),), request(b"SET", b"k", 5), b"", 0) for number in (0, 1)]
     entry = Entry(1, 1, 0, [(2, 1, 20, None, [(MODIFY, 0, (), request(*command.split()), b"", 0)], 0)])
-    log = SimpleNamespace(last=1, read=lambda *_: [pack(entry)])
-    copy = SimpleNamespace(log=log, datastore=replica_of(leader_first(started())[0]).copy.datastore)
-    later = [Transaction(20, 1, NO_KEYS, {})]
-    peers = SimpleNamespace(reachable_since_ms=0)
-    env = SimpleNamespace(wall_ms=int, now_ms=1000, peers=peers, limits=SimpleNamespace(silence_ms=500))
-    writes = LaterWrites(copy, 0).on_top(sets, Acknowledgement(1, 0, 10, 0), later, set(), {}, False, env)
+    datastore = replica_of(leader_first(started())[0]).copy.datastore
+    overtaking = Overtaking(datastore, 1, [Request(1, BLIND, 0, 0, sets, 0, 10)])
+    overtaking.read(entry, {})
+    histories = KeyHistories(datastore, sets, acknowledged := Acknowledgement(1, 0, 10, 0), False, 0, False)
+    for operation in overtaking.later_than(acknowledged, [one[2][0] for one in sets]):
+        histories.add(*operation)
+    writes = histories.merged(set(), 0)
     assert writes == [sets[number] for number in kept]
 
 

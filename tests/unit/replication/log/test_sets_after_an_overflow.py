@@ -3,7 +3,9 @@
 import pytest
 
 from dynomite_mp.protocol.log.entries import AT_ONE, EXPECT, MODIFY, OVERWRITE, PUBLISHED, RELOAD, Entry
+from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.history import Merge
 from dynomite_mp.replication.log.late_writes import MissedWrites
@@ -107,6 +109,7 @@ def test_only_a_write_of_the_key_counts(later, loses, is_one_page):
         log.append([entry], [pack(entry)])
         assert is_one_page or log.index(log.last)
     overflow(log)
-    assert bool(MissedWrites(copy, since, [b"k"], 0).outdated([SET], Acknowledgement(8, since, 100, 0), None)) == loses
+    missed = MissedWrites(copy, 8, [Request(1, BLIND, 0, 0, [SET], since, 100)], 0)
+    assert bool(missed.outdated([SET], Acknowledgement(8, since, 100, 0), None)) == loses
     hand_over = Merge(copy, copy.scratch(), 1 << 20, 8, since, 100)
     assert hand_over.winning([SET], {b"k": 100}) == ([] if loses else [SET])

@@ -1,0 +1,201 @@
+"""Collects the writes that have overtaken an outbox's overwrites, by key, while the leader reads its log.
+
+    entries --> the writes of each open key --> runs, which the datastore folds --> KeyHistories
+
+A key is open while it may hold a late value, or is an operand of one.
+
+Invariants:
+- the work for a request follows the folded writes of its own keys, and not the length of the log;
+- a run has no time or entry within it at which one of the overwrites begins or expires.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import dropwhile, groupby
+from operator import itemgetter
+from typing import Final
+
+from dynomite_mp.datastore.interface import ALL_KEYS, REPEATED_MOST, UNFOLDED_MOST, Attempts, Datastore, TimedWrite
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DEADLINE,
+    EXPECT,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RELOAD,
+    REPLAY,
+    Entry,
+    Write,
+)
+from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
+from dynomite_mp.replication.log.restated_overwrites import restated_in
+
+Head = tuple[int, int, int, int, bytes | None]
+"""An operation's entry, its place there, its origin, timestamp and reply."""
+WHEN, WRITE, HEAD, NUMBER = range(4)
+"""The fields of a TimedWrite here. The numbers have the order of the log."""
+Later = tuple[int, int, bytes | None, list[Write]]
+"""An operation's origin, timestamp and reply, and those of its writes that matter."""
+RUN_MOST: Final = 8 * UNFOLDED_MOST
+
+
+@dataclass(slots=True)
+class KeyWrites:
+    times: list[int] = field(default_factory=list)
+    entries: list[int] = field(default_factory=list)
+    """Both are sorted, and end a run."""
+    writes: list[TimedWrite] = field(default_factory=list)
+    run: list[TimedWrite] = field(default_factory=list)
+    run_name: tuple[object, ...] = ()
+    links: set[bytes] = field(default_factory=set)
+    deadline: int = 0
+    """Set by a write that is later than all overwrites."""
+
+
+class Overtaking:
+    def __init__(self, datastore: Datastore, origin: int, outbox: Sequence[Request]) -> None:
+        self._datastore, self._origin, self._count = datastore, origin, 0
+        self._latest_us, self._since = max(one.timestamp for one in outbox), max(one.since for one in outbox)
+        self._all = {ALL_KEYS: KeyWrites()}
+        for request in outbox:
+            known = Acknowledgement(origin, request.since, request.timestamp, request.protocol)
+            for write in request.payload:
+                own = self._all.setdefault(write[KEYS][0], KeyWrites())
+                own.times += known.earliest_us, known.likely_us, known.latest_us, write[DEADLINE] * 1000 - 1
+                own.entries.append(request.since)
+        for own in self._all.values():
+            own.times.sort()
+            own.entries.sort()
+        self._open = {key: own for key, own in self._all.items() if key != ALL_KEYS}
+        self.deadlines: dict[bytes, int] = {}
+        """The earliest one that each open key has had."""
+
+    # ---- reading
+
+    def read(self, entry: Entry, attempts: Mapping[tuple[int, int], Attempts]) -> None:
+        absent = self._open.keys() & entry.absent
+        for place, (origin, number, when, reply, writes, _) in enumerate((*entry.operations, *restated_in(entry))):
+            is_blind = reply == BLIND_REPLY
+            if is_blind and origin == self._origin:
+                self._note_deadlines((key, one[DEADLINE]) for one in writes for key in one[KEYS])
+                continue
+            head = entry.seq, place, origin, when, reply if is_blind else None
+            is_last = when > self._latest_us and entry.seq > self._since and origin != self._origin
+            repeated = set()
+            for write in self._with_attempts(writes, attempts.get((origin, number), ()), when):
+                keys = write[KEYS]
+                if len(keys) != 1:
+                    self._add_shared(head, write, is_last=is_last)
+                elif keys[0] in self._open and not (write[KIND] == REPLAY and keys in repeated):
+                    if write[KIND] == REPLAY:  # only its presence matters
+                        repeated.add(keys)
+                    self._add(head, write, is_last=is_last, was_absent=keys[0] in absent)
+                    absent.discard(keys[0])
+        self._note_deadlines(entry.present.items())
+
+    def _with_attempts(self, writes: Sequence[Write], attempts: Attempts, when: int) -> Sequence[Write]:
+        merged = list(writes)
+        for place, command in reversed(attempts):
+            if attempt := self._datastore.attempt_of(command, when // 1000):
+                merged.insert(place, attempt)
+        return merged
+
+    def _note_deadlines(self, deadlines: Iterable[tuple[bytes, int]]) -> None:
+        for key, deadline in deadlines:
+            if deadline > 0 and key in self._all:
+                self.deadlines[key] = min(deadline, self.deadlines.get(key, deadline))
+
+    def _add(self, head: Head, write: Write, *, is_last: bool, was_absent: bool) -> None:
+        (seq, _, origin, when, reply), key = head, write[KEYS][0]
+        own = self._open[key]
+        if was_absent and is_last and 0 < own.deadline <= when // 1000:  # it has expired, whichever value it had
+            write = OVERWRITE, *write[1:]
+        if write[KIND] == EXPECT:
+            self._note_deadlines([(key, write[DEADLINE])])
+            return
+        if self._datastore.leaves_shard(write):
+            own.links.add(key)
+        flushes = len(self._all[ALL_KEYS].writes)
+        name = bisect_left(own.times, when), bisect_left(own.entries, seq), flushes, origin == self._origin, reply
+        if name != own.run_name or was_absent:
+            self._end_run(own)
+        elif len(own.run) >= RUN_MOST:
+            own.run = self._datastore.folded(own.run)
+            if len(own.run) > UNFOLDED_MOST:
+                self._end_run(own)
+        self._count, own.run_name = self._count + 1, name
+        own.run.append((when, write, head, self._count))
+        if is_last and write[KIND] in (OVERWRITE, RELOAD):
+            del self._open[key]
+        elif is_last and write[KIND] == MODIFY and write[DEADLINE] > 0:
+            own.deadline = write[DEADLINE]
+
+    def _end_run(self, own: KeyWrites) -> None:
+        if len(own.writes) <= REPEATED_MOST:
+            own.writes += self._datastore.folded(own.run) if len(own.run) > UNFOLDED_MOST else own.run
+        own.run = []
+
+    def _add_shared(self, head: Head, write: Write, *, is_last: bool) -> None:
+        """Take a write of several keys, or one that names none."""
+        datastore, keys = self._datastore, write[KEYS]
+        if self._open.keys().isdisjoint(keys) if keys else not (write[COMMAND] and self._open):
+            return
+        if keys and write[KIND] == OVERWRITE:
+            for part in (one for one in datastore.by_key(write) if one[KEYS][0] in self._open):
+                self._add(head, part, is_last=is_last, was_absent=False)
+            return
+        pairs = datastore.linked_keys(write, self._open)
+        for key, other in pairs:
+            source, target = self._all[key], self._all.setdefault(other, KeyWrites())
+            if other not in source.links or not set(source.times).issubset(target.times):
+                target.times = sorted({*target.times, *source.times})
+                target.entries = sorted({*target.entries, *source.entries})
+            source.links.add(other)
+            self._open[other], target.deadline = target, 0
+        self._count += 1
+        for own in [self._open[key] for key in self._open.keys() & keys] or [self._all[ALL_KEYS]]:
+            self._end_run(own)
+            own.writes += [(head[3], write, head, self._count)] * (len(own.writes) <= REPEATED_MOST)
+        if is_last and keys and not datastore.updates_in_place(write):
+            replaced = {one[KEYS][0] for one in datastore.by_key(write) if one[KIND] == RELOAD}
+            for key in replaced.difference(other for _, other in pairs):
+                self._open.pop(key, None)
+
+    # ---- for one request
+
+    def are_linked(self, keys: Iterable[bytes]) -> bool:
+        return any(self._all[key].links for key in keys)
+
+    def _reached_from(self, keys: Iterable[bytes]) -> Iterator[KeyWrites]:
+        waiting = list(seen := set(keys))
+        while waiting:
+            own = self._all[waiting.pop()]
+            waiting += own.links - seen
+            seen |= own.links
+            own.run = self._datastore.folded(own.run) if len(own.run) > UNFOLDED_MOST else own.run
+            yield own
+
+    def _size_of(self, keys: Iterable[bytes]) -> int:
+        return sum(len(own.writes) + len(own.run) for own in self._reached_from(keys))
+
+    def too_busy(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Return the keys with the most writes, without which one transaction can repeat those of the others."""
+        excess, found = self._size_of([*keys, ALL_KEYS]) - REPEATED_MOST, set[bytes]()
+        for size, key in sorted({(self._size_of([key]), key) for key in set(keys)} if excess > 0 else (), reverse=True):
+            if excess > 0 or size > REPEATED_MOST:
+                found.add(key)
+                excess -= size
+        return found
+
+    def later_than(self, acknowledged: Acknowledgement, keys: Sequence[bytes]) -> list[Later]:
+        """Return the operations with the writes of these keys and of their linked keys, in the order of the log."""
+        reached = self._reached_from([*keys, ALL_KEYS] if keys else ())
+        items = {(one[NUMBER], id(one[WRITE])): one for own in reached for one in (*own.writes, *own.run)}
+        unseen = (one for one in sorted(items.values(), key=itemgetter(NUMBER)) if one[HEAD][0] > acknowledged.since)
+        later = dropwhile(lambda one: one[WHEN] <= acknowledged.earliest_us, unseen)
+        groups = groupby(later, itemgetter(HEAD))
+        return [(origin, when, reply, [one[WRITE] for one in own]) for (_, _, origin, when, reply), own in groups]
