@@ -36,7 +36,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
-from dynomite_mp.datastore.redis.unknown_effects import with_values, written_by
+from dynomite_mp.datastore.redis.unknown_effects import derived_from, with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.function_scripts import functions_in
@@ -212,6 +212,7 @@ cdef class RedisExecutor:
     def _add_values(self, list plans, now_ms):
         cdef Plan plan
         operations, are_merged = [plan.writes.listed() for plan in plans], [plan.given is not None for plan in plans]
+        self.effects.mislogged |= derived_from(self.effects.mislogged, operations)
         for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, now_ms))):
             earlier, plan.writes = plan.writes, as_writes(writes)
             move_attempts(plan, earlier, plan.writes)

@@ -29,6 +29,15 @@ def written_by(write: Write) -> list[bytes]:
     return [key for part in key_conflicts.by_key(write) for key in part[KEYS]]
 
 
+def derived_from(keys: set[bytes], operations: Sequence[Sequence[Write]]) -> set[bytes]:
+    """Return these keys, and those that the operations compute from them."""
+    found = set(keys)
+    for write in (write for writes in operations for write in writes) if keys else ():
+        if not found.isdisjoint(write[KEYS]):
+            found.update(written_by(write))
+    return found
+
+
 def _replaces_target(write: Write) -> bool:
     if len(write[KEYS]) != 2 or not write[COMMAND] or write[KIND] == CANCELLED:
         return False

@@ -185,7 +185,8 @@ class Effects:
             return [(RELOAD, database, tuple(dict.fromkeys(keys_of(row, words, command, database))), b"", b"", 0)]
         writes = writes_of(database, row, words, command, reply)
         if writes and _has_risky_form(row, words) and may_be_mislogged(words):
-            self.mislogged.update(keys := keys_of(row, words, command, database))
+            keys = keys_of(row, words, command, database)
+            self.mislogged.update(keys[1:] if row.name == "sort" else keys)
             return [(RELOAD, database, keys, b"", b"", 0)] if row.name == "hsetex" else writes
         if row.name in COMPLETED:
             return self.streams.complete(database, row.name, words, reply, writes, self.now_ms)
@@ -239,7 +240,9 @@ class Effects:
 
 def _has_risky_form(row: Command, words: Words) -> bool:
     """Keep the frequent writes away from `may_be_mislogged`, which is interpreted."""
-    return row.name == "hsetex" or (row.name == "set" and not COMPARISONS.isdisjoint(map(bytes.lower, words[3:])))
+    if row.name == "set":
+        return not COMPARISONS.isdisjoint(map(bytes.lower, words[3:]))
+    return row.name in ("hsetex", "sort")
 
 
 def _own_keys(database: int, words: Words, candidates: Sequence[bytes]) -> Sequence[bytes]:

@@ -8,6 +8,8 @@ A server rewrites some commands for that file, and can mistake a key or a value 
     HINCRBY fields f 1, if f expires        HSETEX fields PXAT .., which is a syntax error
     SET k v IFEQ get GET                    SET k v IFEQ
 
+SORT with BY or GET is logged as it is. A replay may order equal weights differently, or find a field expired.
+
 The callers store the resulting values too, so it is safe to suspect a command that is logged correctly.
 """
 
@@ -29,6 +31,9 @@ def may_be_mislogged(words: Sequence[bytes], *, fields_expire: bool = False) -> 
             return words[1].lower() in OPTIONS or _repeats_expiry(options[: options.index(b"fields")])
         case b"hincrby" | b"hincrbyfloat":
             return fields_expire and words[1].lower() in OPTIONS
+        case b"sort":
+            options = [word.lower() for word in words[2:]]
+            return b"store" in options and (b"by" in options or b"get" in options)
         case b"msetex":
             return _repeats_expiry(words[2 + 2 * int(words[1]) :])
         case b"set":
