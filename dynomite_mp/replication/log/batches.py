@@ -10,7 +10,7 @@ Invariants:
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -173,7 +173,8 @@ class Batches:
                 batch.end_request(self._pop())
         yield from self._run(batch)
         if first.request.kind == REMOTE:  # clients wait for one merge, however many datacenters send
-            self._postpone_merges()
+            for origin in dict.fromkeys([one.origin for one in self.waiting if one.request.kind == REMOTE]):
+                self._postpone(origin)
         self.running = None
         return batch
 
@@ -283,15 +284,17 @@ class Batches:
         needs_log = blind.number <= self._needs_log.get(origin, 0)
         return not needs_log and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
-    def _postpone_merges(self) -> None:
-        for origin in dict.fromkeys([asked.origin for asked in self.waiting if asked.request.kind == REMOTE]):
-            self._postpone(origin)
-
     def _postpone(self, origin: int) -> None:
         """Move that origin's requests behind all others."""
-        ordered = sorted(self.waiting, key=lambda asked: asked.origin == origin)
-        self.waiting.clear()
-        self.waiting += ordered
+        self._reorder(lambda asked: asked.origin == origin)
+
+    def prefer_hand_overs(self) -> bool:
+        """Move their requests before all others, and return whether there are any."""
+        self._reorder(lambda asked: asked.request.kind not in (MERGE, VALUES))
+        return bool(self.waiting) and self.waiting[0].request.kind in (MERGE, VALUES)
+
+    def _reorder(self, goes_last: Callable[[Asked], bool]) -> None:
+        self.waiting += sorted([self.waiting.popleft() for _ in range(len(self.waiting))], key=goes_last)
 
     def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
         """A coordinator joins no command that has a home to others."""

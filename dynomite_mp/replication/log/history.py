@@ -140,6 +140,7 @@ class Merge:
         self._is_unshared: dict[bytes, bool] = {}
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
+        self._expired: set[bytes] = set()
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
@@ -217,6 +218,11 @@ class Merge:
         if not self._since and (new := [key for key in dict.fromkeys(keys) if key not in self._was_here]):
             missing = set((yield from self._copy.datastore.missing(new)))
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
+
+    def look_for_expired(self, present: dict[bytes, int]) -> Job[None]:
+        """Take the other side's deadlines. Only its whole value can stand for a key that has expired early here."""
+        keys = [key for key, deadline in present.items() if 0 < deadline <= self._copy.expired_ms]
+        self._expired = set((yield from self._copy.datastore.missing(keys))) if keys else set()
 
     def _load(self, key: bytes, most: int) -> int:
         """Load some more of a key's notes, and return their number."""
@@ -310,7 +316,7 @@ class Merge:
             deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
             when = operation[TIMESTAMP]
             merged = self._rules_for(write, present).merge(when, write, deadline, now_ms) if keys else []
-            if merged is None:
+            if merged is None or (merged and write[KIND] != OVERWRITE and keys[0] in self._expired):
                 wanted += keys
             else:
                 repeated = self._repeated(replays.pop(keys, ()), operation[TIMESTAMP]) if merged and is_late else []

@@ -158,6 +158,8 @@ class Leader:
             self._env.has_update |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
         if self.is_elected and self._copy.expired_ms:
+            if self.awaits_successor and self._batches.prefer_hand_overs():  # its successor may wait for one
+                return self._execute(self._batches.execute())
             return None if self.awaits_successor else self._accept_expiry()
         if self.exchange is not None and (job := self._remote_job(self.exchange)):
             return self._before_clients(job)

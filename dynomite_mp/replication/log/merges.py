@@ -101,6 +101,7 @@ class Merges:
         else:
             operations, present = payload
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
+            yield from merge.look_for_expired(present)
             for operation in (one for one in operations if not merge.has(one)):
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)

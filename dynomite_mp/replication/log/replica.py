@@ -33,7 +33,8 @@ from dynomite_mp.protocol.log.messages import (
     known,
 )
 from dynomite_mp.replication.copy import Copier, Goal, Source
-from dynomite_mp.replication.log.diagnosis import Diagnosis, diagnose
+from dynomite_mp.replication.log import expired_keys
+from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis, diagnose
 from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values
 from dynomite_mp.replication.log.election import (
     Verdict,
@@ -69,7 +70,7 @@ HAS_OTHER_LOG: Final = (
 
 AWAITS_EXPIRING_KEYS: Final = (
     "this leader's clock may have been wrong, so it waits for %s to supply the keys with deadlines. Repair what "
-    "`health` names there, or stop that node to give those keys up"
+    "`health` names there, or stop that node and run `recover` to give those keys up"
 )
 
 
@@ -182,7 +183,12 @@ class Replica(Jobs):
         return error_us // 1000
 
     def diagnosis(self) -> Diagnosis | None:
-        return diagnose(self.shard, self.statuses(), self.copy.ballot.decision)
+        statuses = self.statuses()
+        is_waiting = self.copy.expired_ms and self._leader == self._env.me
+        if is_waiting and (absent := [one for one in self._undecided(statuses) if one not in statuses]):
+            reason = "the leader's clock may have been wrong, and no reachable replica has its keys with deadlines"
+            return Diagnosis(reason, absent, [Choice("the keys with deadlines that only those nodes have", absent)])
+        return diagnose(self.shard, statuses, self.copy.ballot.decision)
 
     def remote_diagnosis(self) -> Diagnosis | None:
         """Why this leader cannot catch up with another datacenter."""
@@ -593,9 +599,7 @@ class Replica(Jobs):
     def _meet_other_log(self) -> None:
         """A majority has started another log for this shard. Only an empty replica can join it."""
         peers, copy = self._env.peers, self.copy
-        statuses = [
-            peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._env.me
-        ]
+        statuses = [peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._env.me]
         is_led = any(
             one and one.role is Role.LEADER and copy.ballot.log_id and one.log_id not in (0, copy.ballot.log_id)
             for one in statuses
@@ -654,6 +658,9 @@ class Replica(Jobs):
         if self._can_lead:
             fitter = self._fitter(statuses) if role.is_elected else []
             is_sure = bool(self.copy.expired_ms) and not (fitter or self._undecided(statuses))
+            is_final = is_sure and role.is_elected and not self._may_lose_keys
+            if is_final and expired_keys.has_stale_holder(self.shard, statuses):
+                self.copy.promise(has_lost_writes=True)
             role.is_leaving, role.awaits_successor = False, not is_sure
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not _can_be_replaced(role, statuses):
@@ -678,11 +685,14 @@ class Replica(Jobs):
 
     def _undecided(self, statuses: dict[str, Status]) -> list[str]:
         """Return the other replicas that cannot lead now, and may have keys that have expired early here."""
-        return [
-            one
-            for one, status in statuses.items()
-            if one != self._env.me and not status.can_lead and _may_become_fit(status, Handicap.LITTLE_ROOM)
-        ]
+        reachable = expired_keys.suppliers(statuses)
+        if reachable or self._may_lose_keys:
+            return [one for one in reachable if not _is_fit(statuses[one], Handicap.LITTLE_ROOM)]
+        return expired_keys.absent_suppliers(self.shard, statuses, self.copy.ballot.decision)
+
+    @property
+    def _may_lose_keys(self) -> bool:
+        return self._env.limits.is_cache or self.copy.datastore.evicts
 
     def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
         return preference(self.shard, member, statuses[member])
@@ -814,10 +824,5 @@ def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
 
 def _is_fit(status: Status, most: Handicap) -> bool:
     """Whether a follower could take over once it has caught up, without the leader executing anything for it."""
-    return status.can_lead and _may_become_fit(status, most)
-
-
-def _may_become_fit(status: Status, most: Handicap) -> bool:
-    """A replica knows its contents only once its datastore is open."""
-    needs_more = status.sync or status.unmerged or status.is_founder
-    return (status.contents < Contents.LOST or not status.is_open) and not needs_more and status.handicap <= most
+    needs_more = status.sync or status.unmerged or status.is_founder or status.contents >= Contents.LOST
+    return status.can_lead and not needs_more and status.handicap <= most
