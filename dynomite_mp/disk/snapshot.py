@@ -10,6 +10,7 @@ import itertools
 import sqlite3
 import tempfile
 import threading
+import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -20,7 +21,8 @@ from dynomite_mp.disk.layout import Record, State
 from dynomite_mp.disk.records import Records
 
 PAGE_BYTES: Final = 2 << 20
-KEPT_AT_ONCE: Final = 16  # their sizes are unknown
+PAGE_S: Final = 0.01  # clients wait meanwhile, and each large hash needs further reads
+KEPT_AT_ONCE: Final = 512
 
 Listed = list[int | bytes]
 """A database, a key, its expiry, whether it is a string, and that string or a DUMP payload."""
@@ -34,6 +36,7 @@ class Snapshot:
         self._segment, self._began_ms = data.state.segment + 1, data.records.now_ms
         self._spaces: list[int] = []
         self._position, self._count = b"", 1  # the next row, and how many fit a page
+        self._listed: dict[bytes, bytes] = {}  # the rows of the current page
         self.failure = ""
         with tempfile.NamedTemporaryFile(prefix="snapshot.", dir=data.options.directory) as file:
             self._kept = sqlite3.connect(file.name, isolation_level=None, check_same_thread=False)
@@ -60,9 +63,11 @@ class Snapshot:
     def keep(self, rows: Iterable[bytes]) -> None:
         """Call this before the engine changes these rows."""
         unread = (row for row in rows if row >= self._position and layout.space_of(row) & ~layout.PARTS in self._spaces)
-        while self.has_begun and not self.failure and (some := list(itertools.islice(unread, KEPT_AT_ONCE))):
+        count = 1
+        while self.has_begun and not self.failure and (some := list(itertools.islice(unread, count))):
             values = self._data.engine.get(some)
             size_bytes = sum(len(value or b"") for value in values)
+            count = max(1, min(2 * count, KEPT_AT_ONCE, count * PAGE_BYTES // (size_bytes + 1)))
             if shortage := free_space.shortage(self._data.options.directory, size_bytes):
                 self.end(shortage)
             for pair in zip(some, values, strict=True):
@@ -80,6 +85,8 @@ class Snapshot:
 
     def get(self, rows: Sequence[bytes]) -> list[bytes | None]:
         """See engines.Rows."""
+        if all(row in self._listed for row in rows):
+            return [self._listed[row] for row in rows]
         found = dict(zip(rows, self._data.engine.get(rows), strict=True))
         for row in rows:
             found.update(self._ask("SELECT * FROM kept WHERE name = ?", row))
@@ -93,18 +100,18 @@ class Snapshot:
         records, database = Records(self, self._data.state.seed), self._spaces.index(space)
         records.note_large = self._data.loans.large_values.note
         rows, following = self._rows_in(space, min(most, self._count))
-        page, size_bytes = list[Listed](), 0
+        page, size_bytes, self._listed, until_s = list[Listed](), 0, dict(rows), time.monotonic() + PAGE_S
+        self._count = min(2 * self._count, most)
         for row, stored in rows:
-            if size_bytes > PAGE_BYTES:
-                following = row
+            if page and (size_bytes > PAGE_BYTES or time.monotonic() > until_s):
+                following, self._count = row, len(page)
                 break
             if not 0 < layout.HEAD.unpack_from(stored)[1] <= self._began_ms:
                 kind, expires_ms, key, value = Record.of(as_whole(records, row, stored))
                 is_string, size_bytes = kind == layout.STRING, size_bytes + len(value)
                 value = value if is_string else self._data.versions.fitted(value)
                 page.append([database, key, expires_ms, int(is_string), value])
-        self._position = following
-        self._count = len(page) if size_bytes > PAGE_BYTES else min(2 * self._count, most)
+        self._position, self._listed = following, {}
         return page
 
     def _rows_in(self, space: int, count: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
