@@ -143,7 +143,8 @@ cdef class KeyConflicts:
     cdef forget_until(self, int64_t timestamp, tuple overwrite):
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
         self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
-        if len(self.writes) > REPEATED_MOST and self.writes[-1][0] > timestamp and not (self.assigned or self.added):
+        many = UNFOLDED_MOST if len(self.families) == 1 else REPEATED_MOST
+        if len(self.writes) > many and self.writes[-many][0] > timestamp and not (self.assigned or self.added):
             del self.writes[:bisect_right(self.writes, timestamp, key=FIRST)]       # too many to parse again
         elif self.writes and self.writes[0][0] <= timestamp:
             later = later_than(self.writes, timestamp)

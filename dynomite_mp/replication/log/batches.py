@@ -175,6 +175,8 @@ class Batches:
         if first.request.kind == REMOTE:  # clients wait for one merge, however many datacenters send
             for origin in dict.fromkeys([one.origin for one in self.waiting if one.request.kind == REMOTE]):
                 self._postpone(origin)
+        elif batch.remote_writes and batch.asked and not batch.has_room():  # and for one costly late write
+            self._postpone(batch.asked[-1].origin)
         self.running = None
         return batch
 
@@ -274,8 +276,8 @@ class Batches:
             return True
         missed = self._missed.get(origin)
         if missed is None or not missed.covers(request):
-            outbox = [one.request for one in self.waiting if one.origin == origin and one.request.kind == BLIND]
-            missed = self._missed[origin] = MissedWrites(self._copy, origin, outbox, self._began_us)
+            waiting = [one.request for one in self.waiting if one.origin == origin]
+            missed = self._missed[origin] = MissedWrites(self._copy, origin, waiting, self._began_us)
         return missed.read_some(self._later.recent)
 
     def _is_recent(self, origin: int, blind: Request) -> bool:
@@ -285,7 +287,6 @@ class Batches:
         return not needs_log and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
     def _postpone(self, origin: int) -> None:
-        """Move that origin's requests behind all others."""
         self._reorder(lambda asked: asked.origin == origin)
 
     def prefer_hand_overs(self) -> bool:
@@ -326,8 +327,8 @@ class Batches:
         timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
         overtaking = None
         if not self._is_recent(origin, request):
-            missed = self._missed[origin]
-            dropped, overtaking = missed.outdated(writes, acknowledged, self._env), missed.overtaking
+            missed, overtaking = self._missed[origin], self._missed[origin].overtaking
+            dropped = missed.outdated(writes, acknowledged, self._env) | missed.superseded(request)
             writes = [write for write in writes if write[KEYS][0] not in dropped]
             losing |= missed.overwritten(work.keys, acknowledged)
         elif recent := self._later.meeting(work.keys, acknowledged):

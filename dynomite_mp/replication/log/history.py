@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import UNFOLDED_MOST, Conflicts, Job
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     COMMAND,
@@ -140,6 +140,9 @@ class Merge:
         self._is_unshared: dict[bytes, bool] = {}
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
+        self._overwrites_left, self._room = Counter[bytes](), REPEATED_MOST  # of the current request
+        self.set_aside: list[Write] = []
+        """Its overwrites on top of which too many writes would have to be repeated."""
         self._expired: set[bytes] = set()
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
@@ -243,16 +246,20 @@ class Merge:
         self._load(key, UNLIMITED)
         return self._loaded.get(key)
 
-    def _without_replaced(self, writes: list[Write]) -> list[Write]:
-        """Each overwrite reads the later writes of its key. So of a busy key, only an operation's last one counts."""
-        busy = (at for at, one in enumerate(writes) if one[KIND] == OVERWRITE and self.cost_of([one]) > UNFOLDED_MOST)
-        last = {writes[at][KEYS]: at for at in busy}
-        return [one for at, one in enumerate(writes) if at >= last.get(one[KEYS], 0)]
+    def begin_request(self, operations: Sequence[Operation]) -> None:
+        """Each overwrite repeats the later writes of its key. So of a busy key, only the request's last one counts."""
+        writes = (write for one in operations if not self._has_effect(one) for write in one[WRITES])
+        keys = (key for write in writes if write[KIND] == OVERWRITE for key in set(write[KEYS]))
+        self._overwrites_left = Counter(key for key in keys if self._notes_of(key) > UNFOLDED_MOST)
+        self._room, self.set_aside = REPEATED_MOST, []
+
+    def _notes_of(self, key: bytes) -> int:
+        return self._loaded[key].notes if key in self._loaded else 0
 
     def cost_of(self, writes: Iterable[Write]) -> int:
         """Return how many writes of this side may have to be repeated on top of these."""
         keys = {key for one in writes if one[KIND] in (OVERWRITE, CREATE) for key in one[KEYS]}
-        return sum(self._loaded[key].notes for key in keys if key in self._loaded)
+        return sum(map(self._notes_of, keys))
 
     def _conflicts_of(self, key: bytes) -> Conflicts:
         history = self._history_of(key)
@@ -307,23 +314,36 @@ class Merge:
         replays: dict[tuple[bytes, ...], list[Write]] = {}
         for write in (write for write in operation[WRITES] if write[KIND] == REPLAY):
             replays.setdefault(write[KEYS], []).append(write)
-        parts = [part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole)]
-        for write in self._without_replaced(parts):
+        parts = (part for whole in operation[WRITES] for part in self._copy.datastore.by_key(whole))
+        for write in (part for part in parts if self._is_due(part, operation[TIMESTAMP])):
             keys = write[KEYS]
-            if write[KIND] == OVERWRITE and keys and self._is_outdated(write, operation[TIMESTAMP]):
-                continue
             is_late = write[KIND] == OVERWRITE and keys in replays
             deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
             when = operation[TIMESTAMP]
             merged = self._rules_for(write, present).merge(when, write, deadline, now_ms) if keys else []
             if merged is None or (merged and write[KIND] != OVERWRITE and keys[0] in self._expired):
                 wanted += keys
+                self.set_aside += [write] if self.cost_of([write]) > REPEATED_MOST else []
             else:
+                self._room -= len(merged[1:])
                 repeated = self._repeated(replays.pop(keys, ()), operation[TIMESTAMP]) if merged and is_late else []
                 writes += [*merged[:1], *repeated, *merged[1:]]
                 if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
         return writes, wanted
+
+    def _is_due(self, write: Write, timestamp: int) -> bool:
+        """Take the request's next write, and return whether the merge rules are to get it."""
+        if write[KIND] != OVERWRITE or not write[KEYS]:
+            return not any(map(self._overwrites_left.get, write[KEYS]))
+        if (key := write[KEYS][0]) in self._overwrites_left:
+            self._overwrites_left[key] -= 1
+        if self._overwrites_left.get(key) or self._is_outdated(write, timestamp):
+            return False
+        if self._room < 0 and key in self._overwrites_left and not self._conflicts_of(key).merge_value(timestamp):
+            self.set_aside.append(write)
+            return False
+        return True
 
     def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
         """The other side has repeated these later writes on top of a late overwrite. Return those that the merge rules

@@ -3,10 +3,12 @@
 A value's history begins with its overwrite, and follows it to other keys. late_writes.py has the rules and the terms.
 """
 
-from collections.abc import Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final
 
-from dynomite_mp.datastore.interface import Datastore
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Datastore
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DATABASE,
@@ -23,7 +25,10 @@ from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
 
 EXPIRY_MARGIN_MS: Final = 1000  # an operand that expires this soon may be gone when the transaction runs
 
+COPIED_PER_WRITE: Final = 1000  # copying a list of this length costs as much as taking one write
+
 History = list[tuple[int, Write]]
+"""Only its first write is sure to name its present key."""
 
 
 class KeyHistories:
@@ -47,6 +52,11 @@ class KeyHistories:
         self.moved: list[Write] = []
         """The overwrites that belong to another shard now."""
         self._is_stranded = is_stranded
+        self._databases = {one[DATABASE] for one in writes}
+        self._folded: dict[bytes, int] = {}  # by source: the length after the last folding
+        self._copy_lengths: dict[bytes, int] = {}  # by target
+        self.copied = 0
+        """The cost of the copies, in writes."""
         self._until_ms = now_ms + EXPIRY_MARGIN_MS
         self.note_deadlines({one[KEYS][0]: one[DEADLINE] for one in writes})
 
@@ -67,7 +77,7 @@ class KeyHistories:
             is_update = whole[KIND] == MODIFY and self._datastore.updates_in_place(whole)
             is_copy = self._has_links and (not whole[KEYS] or self._datastore.copies_key(whole))
             pairs = self._datastore.linked_keys(whole, histories if is_later else copied_us) if is_copy else []
-            copies = {target: histories[source][:] for source, target in pairs if source in histories}
+            copies = {target: self._copy_of(source) for source, target in pairs if source in histories}
             for part in [whole] if is_update else self._datastore.by_key(whole):
                 if not part[KEYS]:
                     self._empty(part, is_later=is_later)
@@ -84,8 +94,27 @@ class KeyHistories:
                     histories[key].append((max(when, copied_us.get(key, 0)), part))
                     self._read_us |= {one: when for one in _operands(part) if one not in self._read_us}
             for target, history in copies.items():
-                histories[target] = [(at, self._datastore.for_key(one, target)) for at, one in self._checked(history)]
-                copied_us[target] = max(when, history[-1][0] + 1)
+                history[0] = history[0][0], self._datastore.for_key(history[0][1], target)
+                histories[target], copied_us[target] = history, max(when, history[-1][0] + 1)
+                self._databases.add(history[0][1][DATABASE])
+                self.copied += len(history) - self._copy_lengths.get(target, 0)
+                self._copy_lengths[target] = len(history)
+            if self.copied > REPEATED_MOST:
+                return
+
+    def _copy_of(self, source: bytes) -> History:
+        history = self._histories[source]
+        if self.copied > UNFOLDED_MOST and len(history) > 2 * self._folded.get(source, 1):
+            history[1:] = [one for run in self._runs(history) for one in self._datastore.folded(run)]
+            self._folded[source] = len(history)
+        self.copied += 1 + len(history) // (UNFOLDED_MOST if self._read_us else COPIED_PER_WRITE)
+        return self._checked(history) if self._read_us else history[:]
+
+    def _runs(self, history: History) -> Iterator[History]:
+        """Divide the later writes wherever a deadline passes. One that may be concurrent stays by itself."""
+        deadlines, latest_us = sorted({one[DEADLINE] * 1000 for _, one in history}), self._acknowledged.latest_us
+        for _, run in groupby(history[1:], lambda one: (min(one[0], latest_us + 1), bisect_right(deadlines, one[0]))):
+            yield list(run)
 
     def _drop_replacing(self, writes: Sequence[Write], when: int) -> list[Write]:
         """Take an operation that the clocks place before the overwrites, and return the writes that count as later.
@@ -128,6 +157,9 @@ class KeyHistories:
 
     def _empty(self, write: Write, *, is_later: bool) -> None:
         databases = self._datastore.emptied_by(write) if write[COMMAND] and (is_later or self._copied_us) else ()
+        if self._databases.isdisjoint(databases):
+            return
+        self._databases.difference_update(databases)
         for key in [key for key, history in self._histories.items() if history[0][1][DATABASE] in databases]:
             del self._histories[key]
 
@@ -143,7 +175,10 @@ class KeyHistories:
         found: list[Write] = []
         for key in sorted(self._histories, key=lambda key: (key not in self._read_us, self._read_us.get(key))):
             if key in self._copied_us or key not in losing:
-                history = self._checked(self._histories[key])
+                history = self._histories[key]
+                if key in self._copied_us:
+                    history = [(at, self._datastore.for_key(one, key)) for at, one in history]
+                history = self._checked(history)
                 found += self._datastore.merge_late(history, now_ms) if len(history) > 1 else [history[0][1]]
         return found
 

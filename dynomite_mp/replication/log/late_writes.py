@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Attempts
+from dynomite_mp.datastore.interface import REPEATED_MOST, Attempts
 from dynomite_mp.protocol.log.entries import (
     DATABASE,
     KEYS,
@@ -25,6 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
 )
+from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, rows_about
@@ -54,21 +55,30 @@ class Transaction(NamedTuple):
 compile_constructors(Transaction)
 
 
-def _set_aside(writes: Sequence[Write], env: Environment) -> None:
+def set_aside(writes: Sequence[Write], env: Environment) -> None:
     env.host.set_aside(writes)
     env.host.count("log_incomplete_merges")
     keys = [write[KEYS][0] for write in writes]
-    log.error("old writes from an outbox are set aside; run `dynomite-mp recover`: %.200r", keys)
+    log.error("old writes are set aside; run `dynomite-mp recover`: %.200r", keys)
 
 
 class MissedWrites:
     """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
 
-    def __init__(self, copy: LocalCopy, origin: int, outbox: Sequence[Request], began_us: int) -> None:
+    def __init__(self, copy: LocalCopy, origin: int, waiting: Sequence[Request], began_us: int) -> None:
+        outbox = [one for one in waiting if one.kind == BLIND]
         since = min(one.since for one in outbox)
         self.scan = Scan(since, since)
         self._copy, self._origin, self._outbox = copy, origin, outbox
-        self._numbers = {one.number for one in outbox}
+        self._next_us: dict[int, dict[bytes, int]] = {}  # by request and key: the time of the next overwrite
+        following: dict[bytes, int] = {}
+        for one in sorted({one.number: one for one in waiting}.values(), key=lambda one: -one.number):
+            if one.kind != BLIND:  # it may read any of them
+                following = {}
+                continue
+            keys = [write[KEYS][0] for write in one.payload]
+            self._next_us[one.number] = {key: following[key] for key in following.keys() & keys}
+            following |= dict.fromkeys(keys, one.timestamp)
         self._keys = {write[KEYS][0] for one in outbox for write in one.payload}
         self.overtaking = Overtaking(copy.datastore, origin, outbox)
         self._overwrites: dict[bytes, Overwrite] = {
@@ -80,7 +90,10 @@ class MissedWrites:
         """The log has every write from this time on."""
 
     def covers(self, request: Request) -> bool:
-        return request.number in self._numbers
+        return request.number in self._next_us
+
+    def superseded(self, request: Request) -> set[bytes]:
+        return {key for key, when in self._next_us[request.number].items() if self.overtaking.is_superseded(key, when)}
 
     def read_some(self, recent: Iterable[Transaction]) -> bool:
         """Return whether it has reached the end of the log."""
@@ -127,7 +140,7 @@ class MissedWrites:
         if since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
             decided = losing | self.overwritten(keys, acknowledged)
             if undecided := [write for write in writes if write[KEYS][0] not in decided]:
-                _set_aside(undecided, env)
+                set_aside(undecided, env)
             return set(keys)
         return losing
 
@@ -178,7 +191,7 @@ class LaterWrites:
         """
         writes = [one for one in writes if one[KEYS][0] not in losing or overtaking.are_linked(one[KEYS])]
         if busy := overtaking.too_busy([one[KEYS][0] for one in writes]):
-            _set_aside([one for one in writes if one[KEYS][0] in busy], env)
+            set_aside([one for one in writes if one[KEYS][0] in busy], env)
             writes = [one for one in writes if one[KEYS][0] not in busy]
         keys, now_ms = [one[KEYS][0] for one in writes], env.wall_ms()
         if not (later := overtaking.later_than(acknowledged, keys)):
@@ -192,7 +205,12 @@ class LaterWrites:
         histories.note_deadlines(overtaking.deadlines if has_links else {})
         for operation in later:
             histories.add(*operation)
+            if histories.copied > REPEATED_MOST:
+                set_aside([one for one in writes if overtaking.are_linked(one[KEYS])], env)
+                others = [one for one in writes if not overtaking.are_linked(one[KEYS])]
+                return self.on_top(others, acknowledged, overtaking, losing, overwritten_us, env)
+        env.note_many(histories.copied)
         if histories.moved:
-            _set_aside(histories.moved, env)
+            set_aside(histories.moved, env)
         histories.drop_overwritten(overwritten_us)
         return histories.merged(losing, max(when for _, when, _, _ in later) // 1000), later

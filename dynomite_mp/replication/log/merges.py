@@ -12,6 +12,7 @@ from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Merge
+from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -102,7 +103,9 @@ class Merges:
             operations, present = payload
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
             yield from merge.look_for_expired(present)
-            for operation in (one for one in operations if not merge.has(one)):
+            new = [one for one in operations if not merge.has(one)]
+            merge.begin_request(new)
+            for operation in new:
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)
                     continue
@@ -115,6 +118,8 @@ class Merges:
                 wanted += keys
                 head: tuple[int, int, int, bytes | None] = operation[:4]
                 batch.add(self._executor.prepare_writes(writes), *head, source)
+            if merge.set_aside:
+                set_aside(merge.set_aside, self._env)
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 

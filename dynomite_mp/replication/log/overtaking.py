@@ -9,6 +9,7 @@ Invariants:
 - a run has no time or entry within it at which one of the overwrites begins or expires.
 """
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -52,6 +53,8 @@ class KeyWrites:
     run: list[TimedWrite] = field(default_factory=list)
     run_name: tuple[object, ...] = ()
     links: set[bytes] = field(default_factory=set)
+    linked_us: float = math.inf
+    """The time of its first write with a linked key."""
     deadline: int = 0
     """Set by a write that is later than all overwrites."""
 
@@ -71,6 +74,7 @@ class Overtaking:
             own.times.sort()
             own.entries.sort()
         self._open = {key: own for key, own in self._all.items() if key != ALL_KEYS}
+        self._last_swap: tuple[bytes, int] | None = None
         self.deadlines: dict[bytes, int] = {}
         """The earliest one that each open key has had."""
 
@@ -119,6 +123,7 @@ class Overtaking:
             return
         if self._datastore.leaves_shard(write):
             own.links.add(key)
+            own.linked_us = min(own.linked_us, when)
         flushes = len(self._all[ALL_KEYS].writes)
         name = bisect_left(own.times, when), bisect_left(own.entries, seq), flushes, origin == self._origin, reply
         if name != own.run_name or was_absent:
@@ -134,9 +139,12 @@ class Overtaking:
         elif is_last and write[KIND] == MODIFY and write[DEADLINE] > 0:
             own.deadline = write[DEADLINE]
 
+    def _folded(self, run: list[TimedWrite]) -> list[TimedWrite]:
+        return self._datastore.folded(run) if len(run) > 1 and self._count > RUN_MOST else run
+
     def _end_run(self, own: KeyWrites) -> None:
         if len(own.writes) <= REPEATED_MOST:
-            own.writes += self._datastore.folded(own.run) if len(own.run) > UNFOLDED_MOST else own.run
+            own.writes += self._folded(own.run)
         own.run = []
 
     def _add_shared(self, head: Head, write: Write, *, is_last: bool) -> None:
@@ -148,13 +156,18 @@ class Overtaking:
             for part in (one for one in datastore.by_key(write) if one[KEYS][0] in self._open):
                 self._add(head, part, is_last=is_last, was_absent=False)
             return
-        pairs = datastore.linked_keys(write, self._open)
+        swap = None if keys else (write[COMMAND], len(self._open))  # if it is repeated, it links no further keys
+        pairs = [] if swap and swap == self._last_swap else datastore.linked_keys(write, self._open)
+        self._last_swap = swap
         for key, other in pairs:
             source, target = self._all[key], self._all.setdefault(other, KeyWrites())
-            if other not in source.links or not set(source.times).issubset(target.times):
-                target.times = sorted({*target.times, *source.times})
-                target.entries = sorted({*target.entries, *source.entries})
+            if not target.times:
+                target.times, target.entries = source.times, source.entries
+            elif target.times is not source.times and target.times != source.times:
+                target.times = source.times = sorted({*target.times, *source.times})
+                target.entries = source.entries = sorted({*target.entries, *source.entries})
             source.links.add(other)
+            source.linked_us, target.linked_us = min(source.linked_us, head[3]), min(target.linked_us, head[3])
             self._open[other], target.deadline = target, 0
         self._count += 1
         for own in [self._open[key] for key in self._open.keys() & keys] or [self._all[ALL_KEYS]]:
@@ -170,13 +183,18 @@ class Overtaking:
     def are_linked(self, keys: Iterable[bytes]) -> bool:
         return any(self._all[key].links for key in keys)
 
+    def is_superseded(self, key: bytes, next_us: int) -> bool:
+        """Whether an overwrite needs no repeated writes, because the outbox's next one of that time replaces it."""
+        own = self._all[key]
+        return bool(own.writes or own.run) and own.linked_us > next_us
+
     def _reached_from(self, keys: Iterable[bytes]) -> Iterator[KeyWrites]:
         waiting = list(seen := set(keys))
         while waiting:
             own = self._all[waiting.pop()]
             waiting += own.links - seen
             seen |= own.links
-            own.run = self._datastore.folded(own.run) if len(own.run) > UNFOLDED_MOST else own.run
+            own.run = self._folded(own.run)
             yield own
 
     def _size_of(self, keys: Iterable[bytes]) -> int:
@@ -184,12 +202,17 @@ class Overtaking:
 
     def too_busy(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys with the most writes, without which one transaction can repeat those of the others."""
-        excess, found = self._size_of([*keys, ALL_KEYS]) - REPEATED_MOST, set[bytes]()
-        for size, key in sorted({(self._size_of([key]), key) for key in set(keys)} if excess > 0 else (), reverse=True):
-            if excess > 0 or size > REPEATED_MOST:
+        if self._size_of([*keys, ALL_KEYS]) <= REPEATED_MOST:
+            return set()
+        found = {key for key in keys if self._all[key].links}
+        found = found if self._size_of(found) > REPEATED_MOST // 2 else set()
+        excess = self._size_of({*keys, ALL_KEYS} - found) - REPEATED_MOST
+        sizes = {(self._size_of([key]), key) for key in keys if not self._all[key].links}
+        for size, key in sorted(sizes, reverse=True):
+            if excess > 0:
                 found.add(key)
                 excess -= size
-        return found
+        return set(keys) if excess > 0 else found
 
     def later_than(self, acknowledged: Acknowledgement, keys: Sequence[bytes]) -> list[Later]:
         """Return the operations with the writes of these keys and of their linked keys, in the order of the log."""

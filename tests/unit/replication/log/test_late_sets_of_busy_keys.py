@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.protocol.log.entries import KIND, REPLAY, WRITES
 from dynomite_mp.replication.log import history, overtaking
-from tests.sim.log.runs import ask, differences, partition, send, settle, started
+from tests.sim.log.runs import Transaction, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, stored
 
 TIMES = 600
@@ -65,3 +65,34 @@ def test_a_set_is_set_aside_if_too_many_writes_would_be_repeated(text, is_set_as
     world.run(2)
     assert (stored(leader, "k"), stored(leader, "quiet")) == (before, b"5")
     assert world.counts["log_incomplete_merges"] == is_set_aside
+
+
+@pytest.mark.parametrize("is_partition", [False, True], ids=["outbox", "partition"])
+def test_only_the_last_of_many_sets_repeats_the_later_writes(is_partition):
+    world = started()
+    leader, first, _ = leader_first(world)
+    ask(leader, "SET", "k", 19, level="DC_QUORUM")
+    deliver = partition(world, [first.member]) if is_partition else delay_overwrites(first)
+    for value in range(20):
+        ask(first, "SET", "k", value)
+    world.run(0.01)
+    load(leader, "APPEND k 0; INCRBY k -171", 300)
+    world.run(3 * is_partition)
+    deliver()
+    world.run(2)
+    assert repeated_by(leader) < 2000 and stored(leader, "k") == b"19"
+
+
+@pytest.mark.parametrize("targets", [1, 200])
+def test_many_copies_get_the_value_of_their_time(targets):
+    world = started()
+    leader, first, _ = leader_first(world)
+    deliver = delay_overwrites(first)
+    ask(first, "SET", "k", 1000)
+    world.run(0.01)
+    for at in range(200):
+        ask(leader, Transaction([(b"INCR", b"k"), (b"COPY", b"k", b"t%d" % (at % targets), b"REPLACE")]))
+    deliver()
+    world.run(2)
+    assert [int(stored(leader, f"t{at}")) for at in range(targets)] == list(range(1201 - targets, 1201))
+    assert repeated_by(leader) < 1000
