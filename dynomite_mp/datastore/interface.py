@@ -262,7 +262,9 @@ class Datastore(Protocol):
         """Those of the keys that do not exist."""
 
     def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
-        """At least those of the keys that have a deadline up to that time, of their own or of a field."""
+        """At least those of the keys that have a deadline up to that time, of their own or of a field.
+
+        With -1, return those that may have lost fields by an expiry."""
 
     def functions(self) -> Job[list[Write]]:
         """Writes that load this datastore's function libraries."""

@@ -38,6 +38,7 @@ from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
+from dynomite_mp.replication.log.expired_keys import Suppliers
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
@@ -351,6 +352,7 @@ class Source:
         self._name = shard.name
         self._copy = copy
         self.fetches: dict[str, Fetch] = {}
+        self.suppliers: Suppliers | None = None  # of a leader whose keys may have expired early, once it knows them
         self._reading = 0
         self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
@@ -381,6 +383,11 @@ class Source:
     @property
     def has_wrong_clock(self) -> bool:
         return bool(self._env.clock_error_us())
+
+    @property
+    def withholds_values(self) -> bool:
+        """Whether another replica may have keys that have expired early here."""
+        return bool(self._copy.expired_ms) and (self.suppliers is None or self.suppliers.are_whole)
 
     def retain(self, reader: str, seq: int) -> None:
         """Keep the log from that entry on, for a reader that is no replica."""
@@ -413,6 +420,11 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
+        if self._copy.expired_ms and (yield from self._may_have_expired(fetch.keys)):
+            if self.withholds_values:
+                return  # the receiver asks again
+            if self.suppliers and self.suppliers.may_lose:
+                self._copy.promise(has_lost_writes=True)
         env, self._reading, self._began_ms = self._env, fetch.number, self._env.now_ms
         if env.now_ms > self._slow_until_ms:
             self._slow_ms = 0.0
@@ -429,6 +441,10 @@ class Source:
             self._scans[member].used_ms = env.now_ms
         if (took_ms := env.now_ms - self._began_ms) > self._slow_ms:
             self._slow_ms, self._slow_until_ms = took_ms, env.now_ms + UNUSED_TIMEOUTS * took_ms
+
+    def _may_have_expired(self, asked: Sequence[bytes]) -> Job[bool]:
+        datastore, keys = self._copy.datastore, [key for key in asked if not key.startswith(RESERVED)]
+        return bool(keys and ((yield from datastore.missing(keys)) or (yield from datastore.expiring(keys, -1))))
 
     def read(self, reader: str, fetch: Fetch, owns: Owns = None) -> Job[Values | None]:
         """Read at the end of the log. A scan lists only the keys that `owns` accepts.

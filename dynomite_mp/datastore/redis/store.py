@@ -273,7 +273,7 @@ class RedisStore:
         steps = [(0, request(b"HPTTL", RESERVED, b"FIELDS", 1, b"f")), (0, request(b"INFO", b"keyspace"))]
         feature, sizes = yield from self._transactions.one_by_one(steps, 2)
         counts = EXPIRING_HASHES.findall(sizes)
-        has_fields = not is_error(feature) and (not counts or any(map(int, counts)))
+        has_fields = not is_error(feature) and (until_ms < 0 or not counts or any(map(int, counts)))
         kinds = (yield from self._about_each(b"TYPE", keys)) if has_fields else [b""] * len(keys)
         ends = yield from self._about_each(b"PEXPIRETIME" if self._has_expiretime else b"PTTL", keys)
         found = zip(keys, kinds, ends, strict=True)

@@ -262,7 +262,7 @@ class Batches:
             yield from self._add_remote(batch, origin, request)
             batch.last_remote = asked
         else:
-            yield from self._merges.add(batch, origin, request)
+            yield from self._merges.add(batch, origin, request, self.waiting)
         batch.end_request(asked)
 
     def _has_read_log(self, origin: int, request: Request) -> bool:
@@ -282,17 +282,17 @@ class Batches:
 
     def _is_recent(self, origin: int, blind: Request) -> bool:
         """Whether the memory has all that it must be compared with."""
-        acknowledged = _acknowledgement(origin, blind)
-        needs_log = blind.number <= self._needs_log.get(origin, 0)
+        acknowledged, needs_log = _acknowledgement(origin, blind), blind.number <= self._needs_log.get(origin, 0)
         return not needs_log and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
     def _postpone(self, origin: int) -> None:
         self._reorder(lambda asked: asked.origin == origin)
 
-    def prefer_hand_overs(self) -> bool:
-        """Move their requests before all others, and return whether there are any."""
-        self._reorder(lambda asked: asked.request.kind not in (MERGE, VALUES))
-        return bool(self.waiting) and self.waiting[0].request.kind in (MERGE, VALUES)
+    def prefer_hand_overs(self, withholds_values: bool) -> bool:
+        """Move their requests before all others, and return whether one can be merged."""
+        self._merges.withholds_values = withholds_values
+        self._reorder(lambda asked: not self._merges.may_take(asked.request))
+        return bool(self.waiting) and self._merges.may_take(self.waiting[0].request)
 
     def _reorder(self, goes_last: Callable[[Asked], bool]) -> None:
         self.waiting += sorted([self.waiting.popleft() for _ in range(len(self.waiting))], key=goes_last)

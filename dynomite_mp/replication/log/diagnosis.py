@@ -59,11 +59,15 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
 def _left_by(statuses: Mapping[str, Status]) -> str:
     """Return what is given up if only these replicas remain."""
     present = [one for one in statuses.values() if one.is_open]
-    if any(one.position > START or one.contents == Contents.UNKNOWN for one in present):
+    if any(one.position > START or one.contents == Contents.UNKNOWN or _is_reloading(one) for one in present):
         return "the writes that only those nodes have"
     if any(one.remains for one in present):
         return "the only whole copies; the keys that remain are partial or of unknown age"
     return "all keys, because the other replicas are empty"
+
+
+def _is_reloading(status: Status) -> bool:
+    return status.is_dirty and status.contents < Contents.LOST and status.reach > START
 
 
 def _given_up(status: Status) -> str:

@@ -1,36 +1,41 @@
-"""Decides whether a leader whose keys may have expired early gives those keys up.
+"""Decides whom a leader waits for if its keys may have expired early. The first row that has a replica counts:
 
-Invariant: it does so only if no replica can supply them, or if the clocks of a majority were ahead. Its decision
-deletes the keys at every replica, also at one that returns later.
+    reachable replicas that can catch up from the log alone    the leader gives or changes no key that may have expired
+    absent replicas                                            the same, unless the clocks of a majority were ahead
+    reachable replicas that must reload or hand over keys      the leader serves them, and those keys may be lost
+    none                                                       the leader gives the keys up
+
+Invariant: a key that is missing at this leader is deleted elsewhere only if no replica can supply it, or if the clocks
+of a majority were ahead.
 """
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Status
 from dynomite_mp.replication.log.shards import Shard
 
 
-def suppliers(statuses: Mapping[str, Status]) -> list[str]:
-    """Return the reachable replicas that have the keys and can catch up, or whose datastores have not yet told."""
-    return [
-        member
-        for member, one in statuses.items()
-        if (one.contents < Contents.LOST or not one.is_open)
-        and not (one.sync or one.is_founder or one.handicap == Handicap.EXPIRED_EARLY)
-    ]
+class Suppliers(NamedTuple):
+    members: list[str]
+    are_whole: bool = False
+    """They may need no value of the leader."""
+    may_lose: bool = False
+    """A replica with a right clock may have keys that it cannot supply."""
 
 
-def absent_suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -> list[str]:
-    absent = [one for one in shard.members if one not in statuses and one not in decision.lost]
-    return [] if _were_most_ahead(shard, statuses) else absent
+def suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision, *, is_cache: bool) -> Suppliers:
+    others = {member: one for member, one in statuses.items() if one.handicap != Handicap.EXPIRED_EARLY}
+    able = {member: one for member, one in others.items() if _may_catch_up(one)}
+    if whole := [member for member, one in able.items() if not (one.is_dirty or one.unmerged)]:
+        return Suppliers(whole, are_whole=True)
+    if is_cache or len(statuses) - len(others) >= shard.majority:
+        return Suppliers(list(able))
+    if absent := [one for one in shard.members if one not in statuses and one not in decision.lost]:
+        return Suppliers(absent, are_whole=True)
+    return Suppliers(list(able), may_lose=any(one.remains or one.position[1] for one in others.values()))
 
 
-def has_stale_holder(shard: Shard, statuses: Mapping[str, Status]) -> bool:
-    """Whether a replica that needs a sync may have the keys. Its values may be outdated, so they are given up."""
-    others = (one for one in statuses.values() if one.handicap != Handicap.EXPIRED_EARLY)
-    has_keys = any(one.remains or (one.sync and one.position[1]) for one in others)
-    return has_keys and not _were_most_ahead(shard, statuses)
-
-
-def _were_most_ahead(shard: Shard, statuses: Mapping[str, Status]) -> bool:
-    return sum(one.handicap == Handicap.EXPIRED_EARLY for one in statuses.values()) >= shard.majority
+def _may_catch_up(status: Status) -> bool:
+    """A replica knows its contents only once its datastore is open. One that needs a sync may have outdated values."""
+    return (status.contents < Contents.LOST or not status.is_open) and not (status.sync or status.is_founder)

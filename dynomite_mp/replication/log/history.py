@@ -113,6 +113,7 @@ class KeyHistory:
     conflicts: Conflicts
     existed: bool
     """The leader had the key when the logs diverged."""
+    expires: bool = False
     notes: int = 0
     loaded_until: int | None = -1
     """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
@@ -199,9 +200,10 @@ class Merge:
                     if is_merged and not self._since:
                         self._merged.add(key)
                     needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
-                    note = pack((timestamp, write, is_merged, needs_value))
+                    expires = not is_merged and max(write[DEADLINE], entry.present.get(key, 0)) > 0
+                    note = pack((timestamp, write, is_merged, needs_value, expires))
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
-                        history.notes += 1
+                        history.notes, history.expires = history.notes + 1, history.expires or expires
                         history.conflicts.note(timestamp, write, is_merged)
                         self._loaded_bytes += NOTE_BYTES + len(note)
                     yield key, NoteKind.WRITE, entry.seq, timestamp, note
@@ -222,10 +224,16 @@ class Merge:
             missing = set((yield from self._copy.datastore.missing(new)))
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
+    def has_written_expiring(self, keys: Iterable[bytes]) -> bool:
+        """Whether the leader's side may have written one of these loaded keys while it had a deadline."""
+        return not self.is_complete or any(self._loaded[key].expires for key in keys if key in self._loaded)
+
     def look_for_expired(self, present: dict[bytes, int]) -> Job[None]:
         """Take the other side's deadlines. Only its whole value can stand for a key that has expired early here."""
         keys = [key for key, deadline in present.items() if 0 < deadline <= self._copy.expired_ms]
         self._expired = set((yield from self._copy.datastore.missing(keys))) if keys else set()
+        if any(map(self.is_concurrent, self._expired)) and not self._copy.datastore.evicts:
+            self._copy.promise(has_lost_writes=True)  # that value does not have this side's writes
 
     def _load(self, key: bytes, most: int) -> int:
         """Load some more of a key's notes, and return their number."""
@@ -233,9 +241,10 @@ class Merge:
         after = history.loaded_until if history else -1
         page = [] if after is None else self._scratch.page(key, after, most)
         for _, note in page:
-            timestamp, write, is_merged, existed = unpack(note)
+            timestamp, write, is_merged, existed, expires = unpack(note)
             if history is None:
                 history = self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
+            history.expires |= expires
             history.conflicts.note(timestamp, write, is_merged)
             self._loaded_bytes += NOTE_BYTES + len(note)
         if history is not None:
@@ -246,11 +255,13 @@ class Merge:
         self._load(key, UNLIMITED)
         return self._loaded.get(key)
 
-    def begin_request(self, operations: Sequence[Operation]) -> None:
-        """Each overwrite repeats the later writes of its key. So of a busy key, only the request's last one counts."""
+    def begin_request(self, operations: Sequence[Operation], following: Iterable[Operation]) -> None:
+        """Each overwrite repeats the later writes of its key. So of a busy key, only the last one that waits counts."""
         writes = (write for one in operations if not self._has_effect(one) for write in one[WRITES])
         keys = (key for write in writes if write[KIND] == OVERWRITE for key in set(write[KEYS]))
         self._overwrites_left = Counter(key for key in keys if self._notes_of(key) > UNFOLDED_MOST)
+        for write in (write for one in following for write in one[WRITES]) if self._overwrites_left else ():
+            self._overwrites_left.update(self._overwrites_left.keys() & write[KEYS] if write[KIND] == OVERWRITE else ())
         self._room, self.set_aside = REPEATED_MOST, []
 
     def _notes_of(self, key: bytes) -> int:

@@ -41,7 +41,7 @@ from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batch import Answer, Batch, Unanswered
 from dynomite_mp.replication.log.batches import Batches
-from dynomite_mp.replication.log.bulk import ENTRIES
+from dynomite_mp.replication.log.bulk import ENTRIES, VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
@@ -158,7 +158,7 @@ class Leader:
             self._env.has_update |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
         if self.is_elected and self._copy.expired_ms:
-            if self.awaits_successor and self._batches.prefer_hand_overs():  # its successor may wait for one
+            if self.awaits_successor and self._batches.prefer_hand_overs(self._source.withholds_values):
                 return self._execute(self._batches.execute())
             return None if self.awaits_successor else self._accept_expiry()
         if self.exchange is not None and (job := self._remote_job(self.exchange)):
@@ -331,7 +331,7 @@ class Leader:
         own_busy_ms, *busy_ms = (min(env.busy_ms(one), env.now_ms) for one in (env.me, *self._followers))
         step_ms = max(self.step_ms if self._batches.running else 0.0, own_busy_ms)
         since_ms = dict.fromkeys(self._batches.numbers_of(origin), step_ms)
-        sent_ms = (env.bulk.sent_ms(one, (self._name, ENTRIES)) for one in self._followers)
+        sent_ms = (env.bulk.sent_ms(one, (self._name, own)) for one in self._followers for own in (ENTRIES, VALUES))
         moved_ms = max(chain([self._commit_ms], sent_ms, busy_ms))
         for one in (one for waiting in self._waiting for one in waiting):
             own_ms = max(one.made_ms, moved_ms if one.seq > self._copy.commit else 0)

@@ -1,5 +1,6 @@
 """The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -7,7 +8,7 @@ from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Execut
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, VALUES
-from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import Environment
@@ -27,12 +28,22 @@ class Source:
     idle_rounds: int = 0
     flush: tuple[int, LaterKeys] | None = None
     """With the number of its request."""
+    meets_expiry: bool = False
+    """Both sides have written one of its keys, which may have expired early here."""
 
 
 class Merges:
     def __init__(self, env: Environment, copy: LocalCopy, executor: Executor, place: int) -> None:
         self._env, self._copy, self._executor, self._place = env, copy, executor, place
         self._sources: dict[int, Source] = {}
+        self.withholds_values = False  # see copy.Source
+
+    def may_take(self, request: Request) -> bool:
+        """Whether it is of a hand-over that need not wait for another leader."""
+        if request.kind not in (MERGE, VALUES):
+            return False
+        source = self._sources.get(request.payload[0])
+        return not (self.withholds_values and self._copy.expired_ms and source and source.meets_expiry)
 
     def forget_unused(self) -> None:
         self._sources = {name: one for name, one in self._sources.items() if one.idle_rounds < IDLE_ROUNDS}
@@ -60,7 +71,10 @@ class Merges:
         """Read a few more of the entries that the request is compared with. Return whether none is left."""
         source = self._source_of(request)
         if (flush := self.flush_in(request)) is None:
-            return source.merge.read_some(_keys_of(request))
+            is_read = source.merge.read_some(keys := _keys_of(request))
+            if is_read and self._copy.expired_ms:
+                source.meets_expiry |= source.merge.has_written_expiring(keys)
+            return is_read and self.may_take(request)
         if source.flush is None or source.flush[0] != request.number:
             timestamp = min(flush[TIMESTAMP], self._env.wall_us())
             source.flush = request.number, LaterKeys(self._env, self._copy, timestamp, request.since)
@@ -86,7 +100,7 @@ class Merges:
         timestamp = batch.started_us - (overdue_us if source == AT_ONE else 0)
         batch.add(work, origin, request.number, timestamp, None, source)
 
-    def add(self, batch: Batch, origin: int, request: Request) -> Job[None]:
+    def add(self, batch: Batch, origin: int, request: Request, waiting: Iterable[Asked]) -> Job[None]:
         number, (source, *payload) = request.number, request.payload
         merge = self._source_of(request).merge
         wanted = batch.wanted[number] = []
@@ -104,7 +118,8 @@ class Merges:
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
             yield from merge.look_for_expired(present)
             new = [one for one in operations if not merge.has(one)]
-            merge.begin_request(new)
+            later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
+            merge.begin_request(new, (one for following in later for one in following.payload[1]))
             for operation in new:
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)

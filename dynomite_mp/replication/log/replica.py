@@ -655,13 +655,14 @@ class Replica(Jobs):
             rivals = (one for one, own in statuses.items() if own.role is Role.ISOLATED_LEADER or own.leader)
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
+        is_doubtful = role.is_elected and self.copy.expired_ms
+        suppliers = self.source.suppliers = self._suppliers(statuses) if is_doubtful else None
+        role.awaits_successor = suppliers is None or bool(suppliers.members) or not self._can_lead
+        if suppliers and suppliers.may_lose and not role.awaits_successor:
+            self.copy.promise(has_lost_writes=True)
         if self._can_lead:
             fitter = self._fitter(statuses) if role.is_elected else []
-            is_sure = bool(self.copy.expired_ms) and not (fitter or self._undecided(statuses))
-            is_final = is_sure and role.is_elected and not self._may_lose_keys
-            if is_final and expired_keys.has_stale_holder(self.shard, statuses):
-                self.copy.promise(has_lost_writes=True)
-            role.is_leaving, role.awaits_successor = False, not is_sure
+            role.is_leaving = False
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not _can_be_replaced(role, statuses):
             return True
@@ -685,14 +686,12 @@ class Replica(Jobs):
 
     def _undecided(self, statuses: dict[str, Status]) -> list[str]:
         """Return the other replicas that cannot lead now, and may have keys that have expired early here."""
-        reachable = expired_keys.suppliers(statuses)
-        if reachable or self._may_lose_keys:
-            return [one for one in reachable if not _is_fit(statuses[one], Handicap.LITTLE_ROOM)]
-        return expired_keys.absent_suppliers(self.shard, statuses, self.copy.ballot.decision)
+        members = self._suppliers(statuses).members
+        return [one for one in members if one not in statuses or not _is_fit(statuses[one], Handicap.LITTLE_ROOM)]
 
-    @property
-    def _may_lose_keys(self) -> bool:
-        return self._env.limits.is_cache or self.copy.datastore.evicts
+    def _suppliers(self, statuses: dict[str, Status]) -> expired_keys.Suppliers:
+        is_cache = self._env.limits.is_cache or self.copy.datastore.evicts
+        return expired_keys.suppliers(self.shard, statuses, self.copy.ballot.decision, is_cache=is_cache)
 
     def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
         return preference(self.shard, member, statuses[member])
@@ -766,6 +765,7 @@ class Replica(Jobs):
         me, epoch, votes = self._env.me, self.copy.ballot.epoch, campaign.votes
         if outcome := self._verdict(me, {**votes, me: own}):
             has_wrong_clock = self.shard.name in self._env.irreplaceable
+            has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would restate expired keys
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
             successor = better_holder(self.copy, votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
@@ -808,6 +808,7 @@ class Replica(Jobs):
                 self._set_leader("")
             if isinstance(role, Leader):
                 self._copier.stop()
+            self.source.suppliers = None
             self.role, self._env.has_update = role, True
 
     def _set_leader(self, leader: str) -> None:

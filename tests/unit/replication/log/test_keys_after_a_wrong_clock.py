@@ -2,20 +2,20 @@
 
 import pytest
 
-from tests.sim.log.runs import ask, differences, settle, started
+from tests.sim.log.runs import ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
 
 
-def with_expired_leader(seed):
+def with_expired_leader(seed, missed="INCR other", first_ms=200_000):
     """All nodes are stopped. Only the last one is missing a write."""
     world = started(seed)
     machines = leader, current, behind = leader_first(world)
     for key in "kn":
-        ask(leader, "SET", key, 5, "PX", 200_000, level="DC_QUORUM")
+        ask(leader, "SET", key, 5, "PX", first_ms, level="DC_QUORUM")
     world.run(0.5)
     behind.kill()
-    ask(leader, "INCR", "other", level="DC_QUORUM")
+    ask(leader, *missed.split(), level="DC_QUORUM")
     current.kill()
     leader.clock_offset_us = 300_000_000
     world.run(2)
@@ -25,18 +25,28 @@ def with_expired_leader(seed):
     return world, *machines
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_replica_with_writes_to_hand_over_supplies_them(seed):
-    world, leader, current, behind = with_expired_leader(seed)
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_hand_over_waits_for_the_replica_that_has_all_keys(is_lost):
+    world, leader, current, behind = with_expired_leader(0, "INCRBY n 10")
     behind.start()
     world.run(2)
     assert ask(behind, "INCR", "n") == 6
     leader.start()
     world.run(3)
-    assert [ask(leader, "GET", key, level="DC_QUORUM") for key in "kn"] == [b"5", b"6"]
-    current.start()
+    replica_of(leader).decide([current.member]) if is_lost else current.start()
+    world.run(4)
+    assert [ask(leader, "GET", key, level="DC_QUORUM") for key in "kn"] == [b"5", b"6" if is_lost else b"16"]
+    assert replica_of(leader).copy.ballot.has_lost_writes == is_lost
+
+
+def test_a_reload_waits_for_the_replica_that_has_the_key():
+    world, leader, current, behind = with_expired_leader(0, "PEXPIRE n 200000", first_ms=3000)
+    world.run(2)
+    for machine in leader, behind, current:
+        machine.start()
+        world.run(3)
     settle(world)
-    assert differences(world) == []
+    assert stored(leader, "n") == b"5" and differences(world) == []
 
 
 @pytest.mark.parametrize("is_lost", [False, True], ids=["returns", "declared lost"])
@@ -55,3 +65,25 @@ def test_the_leader_waits_for_an_absent_replica_if_the_other_one_is_empty(is_los
     world.run(4)
     assert ask(leader, "INCR", "other", level="DC_QUORUM") == 2
     assert {stored(one, "k") for one in (leader, behind)} == {None if is_lost else b"5"}
+
+
+def test_a_leader_that_was_killed_in_a_transaction_restates_no_expired_key():
+    world = started()
+    leader, *others = leader_first(world)
+    ask(leader, "SET", "k", 5, "PX", 200_000, level="DC_QUORUM")
+    world.run(0.5)
+    others[0].kill()
+    ask(leader, "INCR", "other", level="DC_QUORUM")
+    send(leader, [b"INCR", b"k"], "DC_QUORUM", lambda *_: None)
+    assert world.run(1, lambda: stored(leader, "k") == b"6", every_us=0)
+    leader.kill()
+    others[1].kill()
+    leader.clock_offset_us = 300_000_000
+    leader.start()
+    world.run(2)
+    leader.store.execute([b"GET", b"k"], leader.wall_us() // 1000)
+    leader.clock_offset_us = 0
+    world.run(1)
+    others[0].start()
+    world.run(4)
+    assert ask(leader, "GET", "k", level="DC_QUORUM") in (b"5", b"6")

@@ -1,0 +1,1 @@
+# Only Python code uses this module; see folding.pyx.
