@@ -52,7 +52,7 @@ from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, sl
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies
+from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies, shortened
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
@@ -71,10 +71,7 @@ class Batches:
     """Makes the entries of one leader's term."""
 
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, term: int, exchange: Peering | None) -> None:
-        self._exchange = exchange
-        self._env = env
-        self._copy = copy
-        self._term = term
+        self._env, self._copy, self._term, self._exchange = env, copy, term, exchange
         self._clock_ms = env.wall_ms
         self._executor = copy.datastore.executor()
         self.take_unlogged_reads = self._executor.take_unlogged_reads
@@ -430,8 +427,9 @@ class Batches:
             if work.is_write:
                 origin, number, timestamp, known, source = batch.heads[at]
                 source = AT_QUORUM if needs_majority and known is None and source == AT_ONE else source
-                reply = work.reply if known is None and source <= AT_ONE else known
-                kept = reply if reply is not None and len(reply) <= REPLY_BYTES_KEPT else None
+                kept = work.reply if known is None and source <= AT_ONE else known
+                if kept is not None and len(kept) > REPLY_BYTES_KEPT:
+                    kept = shortened(kept, origin, number, batch.asked, self._env.commands.error("outcome_unknown"))
                 operations.append((origin, number, timestamp, kept, work.writes, source))
                 batch.messages += work.messages
                 is_noted = work.is_overwrite or (len(work.overwritten) == len(work.keys) and not work.has_other_keys)

@@ -40,6 +40,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
@@ -66,6 +67,18 @@ class Scan:
             self.seq = page[-1].seq
         if log.first > log.last:
             self.seq = log.last
+
+
+def shortened(reply: bytes, origin: int, number: int, batch: Sequence[Asked], error: bytes) -> bytes | None:
+    """Return what the log stores of a reply above REPLY_BYTES_KEPT. Joined commands keep the smallest replies."""
+    requests = (one.request for one in batch if (one.origin, one.request.number) == (origin, number))
+    if all(type(one.payload) is bytes for one in requests):
+        return None
+    replies, room_bytes = list(unpack(reply)), REPLY_BYTES_KEPT // 2  # the rest is for the errors
+    for at in sorted(range(len(replies)), key=lambda at: len(replies[at])):
+        room_bytes -= len(replies[at])
+        replies[at] = replies[at] if room_bytes >= 0 else error
+    return pack(replies)
 
 
 class StoredReplies:

@@ -217,7 +217,7 @@ cdef class LogPath:
         """
         place.has_several |= source.is_script
         cdef bint needs_leader = place.conflict == CONFLICT_LEADER
-        cdef bint may_go = source.may_follow(place.token, place.has_several, needs_leader)
+        cdef bint may_go = source.may_follow(place.token, place.has_several, place.is_wide, needs_leader)
         if source.unlogged_tail > source.queue.head and needs_leader and strcmp(row.name, b"mc:gets") and (
                 meets_unlogged_read(source, place.token, place.has_several or is_split)):
             return False

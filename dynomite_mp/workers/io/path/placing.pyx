@@ -80,7 +80,9 @@ cdef class Placing:
             if not self.add_group(group):
                 return E_NO_MEMORY
             is_split = is_split or group != self.groups[0]
-        place.is_wide = self.group_count > 1
+        # A script may use keys that it does not declare. Only EVAL and FCALL count their keys and have such names.
+        place.is_wide = self.group_count > 1 or (
+            self.owners.is_logged and row.key_kind == KEYS_NUMKEYS and row.name[0] in b"ef")
         if not is_split or place.flags & WITH_LOCAL_ONLY:
             return 0
         if row.split == SPLIT_NONE or (row.split == SPLIT_PAIRS and scan.argc % 2 == 0):

@@ -52,7 +52,7 @@ cdef class SourceConn(Conn):
     cdef int flush(self) except -1
     cdef void set_pause(self, uint32_t bit) noexcept
     cdef int clear_pause(self, uint32_t bit) except -1
-    cdef bint may_follow(self, uint32_t token, bint has_several, bint needs_leader) noexcept
+    cdef bint may_follow(self, uint32_t token, bint has_several, bint is_wide, bint needs_leader) noexcept
     cdef bint has_direct_read(self) noexcept
     cdef void follow(self, bint has_several) noexcept
     cdef void wait_for_all(self) noexcept

@@ -90,7 +90,7 @@ cdef class SourceConn(Conn):
             request_release(request)
         return 0
 
-    cdef bint may_follow(self, uint32_t token, bint has_several, bint needs_leader) noexcept:
+    cdef bint may_follow(self, uint32_t token, bint has_several, bint is_wide, bint needs_leader) noexcept:
         """Return whether the next request may go now and still keep its order with earlier ones on the same keys.
 
         Commands of class lead on one token go to one leader in order, so they need not wait for each other. Other
@@ -113,7 +113,7 @@ cdef class SourceConn(Conn):
             if request.state != REQUEST_WAITING or (
                     (request.conflict == CONFLICT_LEADER) == needs_leader and request.conflict != CONFLICT_WHOLE):
                 continue
-            if request.token == token or request.fragments != NULL:
+            if request.token == token or request.fragments != NULL or request.is_wide or is_wide:
                 return False
         return True
 
