@@ -126,7 +126,7 @@ class Loans:
         self._used_bytes = 0
         self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
-        self.large_values = LargeValues()
+        self.large_values = LargeValues(lambda: bench.is_paused)
         records.note_large = self.large_values.note
 
     @property

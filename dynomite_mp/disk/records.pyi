@@ -18,7 +18,7 @@ class Records:
     refusal: bytes | None
     """The error reply to all writes while they cannot be stored."""
     note_large: Callable[[int], None] | None
-    """Gets the size of a large value before the fast path reads all of it. See large_values.py."""
+    """Gets the size of a large value before the fast path reads all of it, and other progress. See large_values.py."""
 
     def __init__(self, engine: Rows, seed: bytes) -> None: ...
     @property

@@ -158,6 +158,8 @@ cdef class Records:
                 found, found_bytes = found + 1, found_bytes + entry.size
         if found:
             self.mean_bytes = found_bytes // found
+        if self.note_large is not None:
+            self.note_large(found)      # progress; the sizes of large values are announced beforehand
         return 0
 
     cdef Entry* stored(self, const Row* row) except NULL:
@@ -216,6 +218,7 @@ cdef class Records:
         if entry.record == NULL or entry.record[0] != KIND_FIELDS:
             return 0
         head = head_of(entry)
+        self.note_whole_read(entry)
         for part in range(head.parts):
             self.place_part(&entry.row, &head, part, &row)
             found = self.table.find(&row)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from dynomite_mp.disk.large_values import PROGRESS_BYTES
 from dynomite_mp.workers.io.log import disk_notices
 from tests.kit.load.disk_store import DiskStore
 
@@ -17,7 +18,7 @@ def test_the_store_tells_of_loading_a_large_hash_and_of_writing_it_back(tmp_path
         store.checkpoint()
         listener.send("ECHO", "end")
         notices = list(iter(listener.reply, b"end"))
-        assert [one // 1_000_000 for one in notices if one] == [2, 2] and notices[-1] == 0
+        assert [one // 1_000_000 for one in notices if one > PROGRESS_BYTES] == [2, 2] and notices[-1] == 0
 
 
 def test_the_store_tells_of_restoring_a_large_value_and_of_its_first_write_back(tmp_path):
@@ -28,7 +29,7 @@ def test_the_store_tells_of_restoring_a_large_value_and_of_its_first_write_back(
         store.call("RESTORE", "copy", 0, dump)
         store.checkpoint()
         listener.send("ECHO", "end")
-        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one] == [2, 2]
+        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one > PROGRESS_BYTES] == [2, 2]
 
 
 @pytest.mark.parametrize("notices", [b":999999999\r\n:0\r\n", b":1000\r\n", b"-ERR an earlier release\r\n"])
@@ -55,4 +56,25 @@ def test_the_store_tells_of_reading_a_large_value_whole(tmp_path):
         for command in ("DUMP h", "HKEYS h", "HLEN h", "DUMP stored", "DUMP loaded", "LLEN loaded"):
             store.call(*command.split())
         listener.send("ECHO", "end")
-        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one] == [2, 2, 3, 4]
+        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one > PROGRESS_BYTES] == [2, 2, 3, 4]
+
+
+SLOW_READS = """
+import time
+from dynomite_mp.disk.checked_engine import CheckedEngine
+get = CheckedEngine.get
+CheckedEngine.get = lambda self, rows: time.sleep(0.02) or get(self, rows)
+"""
+
+
+def test_many_small_loads_count_as_progress(tmp_path):
+    store = DiskStore("lmdb", tmp_path)
+    with store:
+        store.call("MSET", *(at // 2 for at in range(60)))
+        store.checkpoint()
+        store.end()
+        store.preamble = SLOW_READS
+        with store.start().connect() as listener:
+            listener.call("CLIENT", "CAPA", "large-values")
+            store.call("EVAL", "for at = 0, 29 do redis.call('INCR', at) end", 0)
+            assert listener.reply() > 0
