@@ -106,6 +106,10 @@ class Leader:
         return any(self._waiting) or (self.exchange is not None and self.exchange.has_unsent)
 
     @property
+    def may_hang(self) -> bool:
+        return any(self._batches.hanging(origin) for _, origin in self._batches.running_by_origin())
+
+    @property
     def readable(self) -> tuple[str, ...]:
         """The replicas that may answer reads by themselves, this one first."""
         is_empty = self.exchange is not None and not (self.exchange.serves and self._first)

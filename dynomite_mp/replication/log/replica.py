@@ -670,6 +670,8 @@ class Replica(Jobs):
             return True  # no other leader could answer the requests that are still on their way
         if not role.is_leaving:  # it hands over when its followers have all that it has executed
             role.is_leaving, self._leave_ms = True, now_ms + self._env.heartbeat_ms
+        if self._job is not None and not self._is_stalled and role.may_hang:  # its coordinators do not know that yet
+            self._leave_ms = now_ms + self._env.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
 
     def _fitter(self, statuses: dict[str, Status]) -> list[str]:

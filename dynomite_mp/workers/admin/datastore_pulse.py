@@ -6,8 +6,8 @@ refuses SCRIPT KILL once the script has written. It replies BUSY, unless the scr
 
 The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
 
-Invariant: the datastore is restarted only while other replicas lead all of its shards. Otherwise it may hold the only
-whole copy. A replica then ends only a script that has not written, and an operator must decide about any other.
+Invariant: a restart never risks the only whole copy. Either other replicas lead all of its shards, or its files keep
+its keys, other replicas may have them too, and SCRIPT KILL has not helped. In any other case an operator must decide.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from dynomite_mp.config.values import DatastorePersistence
 from dynomite_mp.datastore.question import DatastoreUnreachable
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.metrics.report import node_id
@@ -30,6 +31,7 @@ log = logging.getLogger("dynomite_mp.admin")
 PING_S: Final = 1.0
 RECONNECT_S: Final = 10.0  # the machine of an external datastore may have restarted without closing the connection
 STUCK_TIMEOUTS: Final = 4  # no client has waited for the script for a long time
+WITHOUT_COPY: Final = ("unreachable", "full sync", "unknown data")
 BUSY: Final = b"-BUSY "
 
 
@@ -40,13 +42,18 @@ def is_led_by_others(rows: Sequence[ReplicaRow], own_id: str) -> bool:
     return bool(own) and own <= led
 
 
+def has_other_copies(rows: Sequence[ReplicaRow], own_id: str) -> bool:
+    own = {row.shard for row in rows if row.address == own_id}
+    return bool(own) and own <= {row.shard for row in rows if row.address != own_id and row.role not in WITHOUT_COPY}
+
+
 class DatastorePulse:
     def __init__(self, context: WorkerContext, source: SlabSource, restart: Callable[[str], object]) -> None:
         self._context = context
         self._source = source
         self._restart = restart
         self._asked_s: float | None = None  # the time of the first ping that has got no proper reply
-        self._is_in_script = self._kills_script = False
+        self._is_in_script = self._kills_script = self._is_unkillable = False
         self._script_seconds = source.slow_script_seconds()  # before the last ping that was answered
         self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -65,9 +72,11 @@ class DatastorePulse:
             return
         rows, own_id = self._source.report().replicas, node_id(self._source.view.topology.local)
         self._kills_script = any(row.address == own_id for row in rows)
-        if is_led_by_others(rows, own_id):
-            self._restart(f"it has been stuck in a script for {waited_s:.0f} s, and other replicas lead its shards")
-            self._asked_s, self._is_in_script = None, False
+        is_hopeless = self._is_unkillable or waited_s * 1000 > 2 * STUCK_TIMEOUTS * context.config.timeout
+        has_files = context.config.datastore_persistence is not DatastorePersistence.NONE
+        if is_led_by_others(rows, own_id) or (is_hopeless and has_files and has_other_copies(rows, own_id)):
+            self._restart(f"it has been stuck in a script for {waited_s:.0f} s, and other replicas have its shards")
+            self._asked_s, self._is_in_script, self._is_unkillable = None, False, False
 
     async def _run(self) -> None:
         while (address := self._context.datastore) is not None:
@@ -96,13 +105,15 @@ class DatastorePulse:
                     raise DatastoreUnreachable("it has closed the connection")
                 self._is_in_script, self._script_seconds = reply.startswith(BUSY), script_seconds
                 self._asked_s = self._asked_s if self._is_in_script else None
+                self._is_unkillable &= self._is_in_script
                 name = name if self._is_in_script else wanted
                 if self._kills_script and self._is_in_script:
                     kills = (next(self._context.dialect.end_script(is_function)) for is_function in (False, True))
                     writer.write(b"".join(payload for asked in kills for payload in asked.payloads))
                     async with asyncio.timeout(RECONNECT_S):
-                        if b"+" in [(await reader.readline())[:1] for _ in range(2)]:
-                            log.warning("a stuck script was ended before it wrote")
+                        self._is_unkillable = b"+" not in [(await reader.readline())[:1] for _ in range(2)]
+                    if not self._is_unkillable:
+                        log.warning("a stuck script was ended before it wrote")
                 self._kills_script = False
                 await asyncio.sleep(PING_S)
 

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
-from tests.kit.cluster import LAYOUTS, Cluster, figures, many, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, figures, many, rest, running_cluster
 from tests.kit.nodes import Node, Nodes, wait_for
 
 ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
@@ -193,6 +193,37 @@ def test_an_endless_read_hangs_only_one_datastore(cluster: Cluster, has_datastor
             os.kill(pid, signal.SIGCONT)
     assert sum(map(kill_script, cluster.nodes)) == 1
     wait_for(lambda: not any(has_problem(node, "datastore") for node in cluster.nodes), 30, "the end of the warning")
+
+
+def test_a_shard_recovers_from_an_endless_write_at_every_replica(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    wait_for(lambda: cluster.nodes[0].call("SET", "k", "whole") == b"OK", 30, "a write")
+    cluster.wait_equal()
+    pids = [node.pid_of("datastore") for node in cluster.nodes]
+    with contextlib.ExitStack() as stack:
+        for node in cluster.nodes:
+            store = stack.enter_context(node.store())
+            assert store.call("CONFIG", "SET", "lua-time-limit", 100) == b"OK"
+            store.send("EVAL", ENDLESS, 1, "k")
+        wait_for(lambda: not any(map(psutil.pid_exists, pids)), 60, "the restarts")
+        wait_for(lambda: cluster.nodes[0].call("APPEND", "k", "") == 5, 60, "a write")
+
+
+def test_a_leader_that_steps_down_passes_on_no_endless_script() -> None:
+    with running_cluster(LAYOUTS["1x3"], peer_silence_ms=1500) as running:
+        running.wait_leading()
+        leader = running.leader_of(b"k")
+        others = [node for node in running.nodes if node is not leader]
+        with others[0].connect(30) as client, leader.store() as store:
+            assert store.call("CONFIG", "SET", "lua-time-limit", 10) == b"OK"
+            client.send("EVAL", ENDLESS, 1, "k")
+            wait_for(lambda: store.call("PING") != b"PONG", 30, "the script")
+            rest(leader, "/state/standby")
+            assert "outcome unknown" in str(client.reply())
+        for node in others:
+            with node.store() as store:
+                assert store.call("PING") == b"PONG"
+        os.kill(leader.pid_of("datastore"), signal.SIGKILL)
 
 
 def test_the_only_copy_is_not_restarted(nodes: Nodes) -> None:
