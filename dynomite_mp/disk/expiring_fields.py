@@ -19,6 +19,7 @@ from dynomite_mp.protocol.redis.replies import elements_of, text_of
 from dynomite_mp.protocol.redis.requests import integer_of
 
 FIELD_COST: Final = 200  # bytes that a tracked field uses in this process
+DUE_AT_ONCE: Final = 4096
 SETTING: Final = re.compile(rb"\n(?i:hpexpireat|hsetex|restore)\r")  # Valkey logs every new deadline as one of these
 CARRYING: Final = re.compile(rb"\n(?i:rename|renamenx|copy|move)\r")
 
@@ -42,9 +43,9 @@ class ExpiringFields:
         self.used_bytes -= FIELD_COST * len(self._heaps.pop(name, ()))
 
     def take_due(self, name: Name, now_ms: int) -> list[bytes]:
-        """Return the fields that may have expired, and stop tracking them."""
-        heap, due = self._heaps.get(name), []
-        while heap and heap[0][0] < now_ms:
+        """Return some fields that may have expired, and stop tracking them."""
+        heap, due = self._heaps.get(name), list[bytes]()
+        while heap and heap[0][0] < now_ms and len(due) < DUE_AT_ONCE:
             at_ms, field = heapq.heappop(heap)
             self.used_bytes -= FIELD_COST
             if self._deadlines[name].get(field) == at_ms:

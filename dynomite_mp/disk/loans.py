@@ -208,20 +208,26 @@ class Loans:
     def _expire_fields(self, names: Iterable[Name], at_ms: int | None = None) -> None:
         """Remove and journal the expired fields of these keys. `at_ms` is as for `_lend`."""
         for name in names if self._expiring.used_bytes else ():
-            if not (due := self._expiring.take_due(name, self._records.now_ms)):
-                continue
-            database, key = name
-            head = [request(CLOCK, at_ms)] if at_ms else []
-            asked = [*head, SELECT[database], request(b"HPEXPIRETIME", key, b"FIELDS", len(due), *due)]
-            if (said := self._bench.ask(asked)[-1]).startswith(b"-WRONGTYPE"):
-                continue
-            deadlines = [(field, int(one[1:])) for field, one in zip(due, elements_of(said), strict=True)]
-            self._expiring.track(name, deadlines)
-            hidden = [field for field, deadline in deadlines if deadline == NO_FIELD]
-            removal = self._remove_hidden(key, hidden) if hidden else b""
-            logged = b"" if self._bench.is_paused else self._bench.written()  # the key itself may have expired
-            if logged or removal:
-                self._journal(database, [name], logged + removal)
+            renewed = []
+            while due := self._expiring.take_due(name, self._records.now_ms):
+                self.large_values.note(len(due))
+                renewed += self._expire_some(name, due, at_ms)
+            self._expiring.track(name, renewed)
+
+    def _expire_some(self, name: Name, due: list[bytes], at_ms: int | None) -> list[tuple[bytes, int]]:
+        """Return the fields that still have a deadline."""
+        database, key = name
+        head = [request(CLOCK, at_ms)] if at_ms else []
+        asked = [*head, SELECT[database], request(b"HPEXPIRETIME", key, b"FIELDS", len(due), *due)]
+        if (said := self._bench.ask(asked)[-1]).startswith(b"-WRONGTYPE"):
+            return []
+        deadlines = [(field, int(one[1:])) for field, one in zip(due, elements_of(said), strict=True)]
+        hidden = [field for field, deadline in deadlines if deadline == NO_FIELD]
+        removal = self._remove_hidden(key, hidden) if hidden else b""
+        logged = b"" if self._bench.is_paused else self._bench.written()  # the key itself may have expired
+        if logged or removal:
+            self._journal(database, [name], logged + removal)
+        return [one for one in deadlines if one[1] > 0]
 
     def _remove_hidden(self, key: bytes, fields: Sequence[bytes]) -> bytes:
         """Remove expired or missing fields in the selected database. Return the command for the journal, if any.

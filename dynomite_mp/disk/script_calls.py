@@ -23,7 +23,8 @@ from dynomite_mp.protocol.redis.replies import Reply, encode_reply
 from dynomite_mp.protocol.redis.requests import integer_of, request
 
 REFUSED: Final = frozenset({"flushdb", "flushall", "swapdb", "migrate"})
-NEED_HELPER: Final = frozenset({"hgetall"})  # the form of its reply depends on redis.setresp
+NEED_HELPER: Final = frozenset({"hgetall", "hkeys", "hvals", "dump"})
+"""These read a whole hash, so an endless loop of them would count as progress. HGETALL also depends on setresp."""
 FIELDS_PER_CALL: Final = 100  # loading so many takes about as long as one pause of a script
 WRITE, ASK_FOR_WRITE = b"dynomite.write", b"WRITE"  # see workbench_module.c
 

@@ -78,3 +78,13 @@ def test_many_small_loads_count_as_progress(tmp_path):
             listener.call("CLIENT", "CAPA", "large-values")
             store.call("EVAL", "for at = 0, 29 do redis.call('INCR', at) end", 0)
             assert listener.reply() > 0
+
+
+def test_a_script_that_reads_a_hash_again_and_again_gets_time_for_one_load(tmp_path):
+    with DiskStore("lmdb", tmp_path / "store") as store, store.connect() as listener:
+        store.call("HSET", "h", *(word for at in range(2000) for word in (at, "v" * 1000)))
+        store.checkpoint()
+        listener.call("CLIENT", "CAPA", "large-values")
+        store.call("EVAL", "for _ = 1, 10 do redis.call('HKEYS', KEYS[1]) end", 1, "h")
+        listener.send("ECHO", "end")
+        assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one > PROGRESS_BYTES] == [2]

@@ -53,4 +53,4 @@ async def relay(reader: asyncio.StreamReader, note_large: Callable[[int], None])
         if not line.endswith(b"\n"):
             return
         size_bytes = size_in(line)
-        until_s = max(until_s, now()) + size_bytes / LOADED_BYTES_PER_S if size_bytes else 0.0
+        until_s = max(until_s, now() + size_bytes / LOADED_BYTES_PER_S) if size_bytes else 0.0
