@@ -28,7 +28,7 @@ cdef class Applied:
     cdef public list partial
     cdef public set replaced
     cdef public object refusal
-    cdef public bint has_moved_keys
+    cdef public bint has_moved_keys, is_torn
 
 
 cpdef resume(job, replies)

@@ -55,6 +55,8 @@ class Applied:
     refusal: str
     replaced: set[bytes]
     """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""
+    is_torn: bool
+    """The datastore has refused a valid write, so it may have only a part of a transaction."""
     has_moved_keys: bool
     """A write that names no key may have moved stale keys to where a scan has already been."""
 

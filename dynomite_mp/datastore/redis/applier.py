@@ -7,6 +7,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
     hash fields can expire                   HPEXPIRETIME behind the entry; see field_deadlines
     a write has an expected reply            if the reply differs or is an error, the key is dirty
     a flush or a swap has taken effect       if the datastore refuses it, ALL_KEYS is dirty, and a full sync follows
+    the datastore takes the transaction      if a large one has ended its connection twice, all its keys are dirty
 """
 
 import re
@@ -21,7 +22,7 @@ from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewri
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
-from dynomite_mp.datastore.redis.transactions import Full, Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.transactions import TOO_LONG, Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, KEYS, KIND, OVERWRITE, RELOAD, WRITES, Entry, Write
@@ -29,6 +30,7 @@ from dynomite_mp.protocol.log.slices import Strings, Writes, as_strings, as_writ
 from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 
+QUERY_BYTES_LEAST: Final = 256 << 10  # with its overhead, it fits the lowest client-query-buffer-limit
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 
 
@@ -36,6 +38,7 @@ class Applier:
     def __init__(self, transactions: Transactions, rights: Rights) -> None:
         self._transactions = transactions
         self._rights = rights
+        self._unfinished: list[int] = []  # the first entries of the large transactions since the last that ended
 
     def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
         """Run the steps and store the record, even if the datastore is full."""
@@ -61,6 +64,11 @@ class Applier:
             add_entry(writes, entry, checks_all)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         rejected: dict[bytes, int] = {}
+        if writes.size_bytes > QUERY_BYTES_LEAST:
+            if self._unfinished[-2:] == [entries[0].seq] * 2:
+                rejected = {key: entries[0].seq for write in writes for key in write[KEYS] or (ALL_KEYS,)}
+                applied.refusal = "the datastore closes the connection; raise its client-query-buffer-limit"
+            self._unfinished = [*self._unfinished[-1:], entries[0].seq]
         while True:
             if dirty or rejected or writes.has_keyless or writes.has_commandless:
                 applied.dirty, applied.replaced = dict(rejected), set()
@@ -74,10 +82,13 @@ class Applier:
                 break
             except Rejected as rejection:
                 _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)
+        self._unfinished.clear()
+        applied.is_torn = bool(rejected)
         if writes.has_keyless:
             self._transactions.note_flushes(writes)
         if not are_expected(writes, replies):
             _note_failures(applied, writes, seqs, replies)
+            applied.is_torn |= TOO_LONG in list(replies)
         return applied
 
     def _writes_of(

@@ -34,10 +34,26 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_notes import calls_in
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
-# A script cannot call EVAL, so this one contains the script that ends a value's pieces.
+# A script cannot call EVAL, so this one contains the script that ends a value's pieces. A call takes fewer than
+# 8,000 arguments, so a longer command is divided behind its HEADS.
 FORCE: Final = b"""
 local function restore_joined(KEYS, ARGV) %b end
+local HEADS = {del = 1, unlink = 1, mset = 1, sadd = 2, srem = 2, hset = 2, hmset = 2, hdel = 2, lpush = 2, rpush = 2,
+  lpushx = 2, rpushx = 2, zadd = 2, zrem = 2, geoadd = 2, xdel = 2, xack = 3}
+local function in_parts(name, first, last)
+  local rest, total = first + HEADS[name], 0
+  while (name == 'zadd' or name == 'geoadd') and not tonumber(ARGV[rest]) do rest = rest + 1 end
+  for from = rest, last, 6000 do
+    local words = {unpack(ARGV, first, rest - 1)}
+    for at = from, math.min(from + 5999, last) do words[#words + 1] = ARGV[at] end
+    local reply = redis.pcall(unpack(words))
+    if type(reply) == 'table' and reply.err then return reply end
+    total = (type(reply) == 'number' and not name:find('push')) and total + reply or reply
+  end
+  return total
+end
 local function run(first, last)
+  if last - first > 7000 and HEADS[ARGV[first]:lower()] then return in_parts(ARGV[first]:lower(), first, last) end
   if ARGV[first] == 'EVAL' and ARGV[first + 1] == [=[%b]=] then
     return restore_joined({ARGV[last - 1]}, {ARGV[last]})
   end
@@ -52,6 +68,7 @@ while at <= #ARGV do
   at = at + count + 1
 end
 return replies""" % (RESTORE_JOINED.replace(b"redis.call", b"redis.pcall"), RESTORE_JOINED)
+TOO_LONG: Final = b"-ERR too many arguments\r\n"
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10
 FLUSHES: Final = re.compile(rb"cmdstat_(?:flushall|flushdb|swapdb):calls=(\d+)")

@@ -437,6 +437,9 @@ class LocalCopy:
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
                 self.mark_dirty((key,), since)
+            if applied.is_torn and self.has_position:  # it must not restate that part; only a reload ends MIXED
+                self.contents = Contents.MIXED
+                self.mark_dirty((ORIGINS,), seq)
             yield from self.datastore.save(self.record(term, seq, journal, origins, None, overwrites), applied.partial)
         return origins
 

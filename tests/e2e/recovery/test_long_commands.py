@@ -1,0 +1,41 @@
+"""Followers whose datastores cannot take an entry in one transaction."""
+
+from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
+from tests.kit.cluster import figures, many
+from tests.kit.nodes import wait_for
+
+MANY = range(13_000)
+
+
+def configure(nodes, *words):
+    for node in nodes:
+        with node.store() as store:
+            assert store.call("CONFIG", "SET", *words) == b"OK"
+
+
+def test_full_followers_execute_commands_with_more_arguments_than_a_script_can_pass():
+    pairs = [one for at in MANY for one in (at, at)]
+    writes = [("SADD", "s", *MANY), ("LPUSH", "l", *MANY), ("ZADD", "z", "NX", "CH", *pairs), ("HSET", "h", *pairs)]
+    with log_stage(**PATIENT) as stage:
+        leader, *followers = leader_first(stage.cluster)
+        configure(followers, "maxmemory", 1)
+        before = [figures(node)["log_reloaded_keys"] for node in followers]
+        with at_level(leader, "DC_QUORUM") as client:
+            assert many(client, [("MULTI",), ("DEL", "s"), *writes, ("EXEC",)])[-1][1:] == [len(MANY)] * 4
+        stage.cluster.wait_equal()
+        assert [figures(node)["log_reloaded_keys"] for node in followers] == before
+
+
+def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections():
+    def has_all(node):
+        with node.store() as store:
+            return store.call("EXISTS", "k1", "k3000") == 2
+
+    script = "for at = 1, 3000 do redis.call('SET', 'k' .. at, ('x'):rep(1000)) end return 1"
+    with log_stage(**PATIENT) as stage:
+        leader, *followers = leader_first(stage.cluster)
+        configure(followers, "client-query-buffer-limit", "2mb")
+        with at_level(leader, "DC_QUORUM") as client:
+            client.call("EVAL", script, 0)
+            wait_for(lambda: all(map(has_all, followers)), 30, "the keys at the followers")
+            wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30, "a write")
