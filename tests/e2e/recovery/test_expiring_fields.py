@@ -14,7 +14,6 @@ from dynomite_mp.protocol.redis.requests import request
 from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp, wait_for
-from tests.kit.rdb_values import servers
 
 
 def test_each_hpersist_gets_one_extension_and_values_stay(tmp_path):
@@ -27,12 +26,6 @@ def test_each_hpersist_gets_one_extension_and_values_stay(tmp_path):
     for _ in range(2):
         append_only.protect_persisted_fields(tmp_path)
         assert path.read_bytes() == 2 * (extension + persist + other)
-
-
-@pytest.fixture
-def redis_8():
-    found = [one for one in map(managed.identify, servers()) if one.name == "redis" and one.version >= (8, 0, 0)]
-    return found[0].path if found else pytest.skip("needs Redis 8")
 
 
 @pytest.mark.slow

@@ -1,5 +1,7 @@
 """Followers whose datastores cannot take an entry in one transaction."""
 
+from pathlib import Path
+
 from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
 from tests.kit.cluster import figures, many
 from tests.kit.nodes import wait_for
@@ -26,16 +28,21 @@ def test_full_followers_execute_commands_with_more_arguments_than_a_script_can_p
         assert [figures(node)["log_reloaded_keys"] for node in followers] == before
 
 
-def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections():
+def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis_8):
+    def with_redis_8(nodes):
+        for node in nodes:
+            node.environ["PATH"] = str(Path(redis_8).parent)
+
     def has_all(node):
         with node.store() as store:
             return store.call("EXISTS", "k1", "k3000") == 2
 
     script = "for at = 1, 3000 do redis.call('SET', 'k' .. at, ('x'):rep(1000)) end return 1"
-    with log_stage(**PATIENT) as stage:
+    with log_stage(prepare=with_redis_8, **PATIENT) as stage:
         leader, *followers = leader_first(stage.cluster)
         configure(followers, "client-query-buffer-limit", "2mb")
         with at_level(leader, "DC_QUORUM") as client:
             client.call("EVAL", script, 0)
             wait_for(lambda: all(map(has_all, followers)), 30, "the keys at the followers")
             wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30, "a write")
+        wait_for(lambda: all(figures(node)["log_reloaded_keys"] for node in followers), 30, "the reloads")
