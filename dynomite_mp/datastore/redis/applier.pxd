@@ -14,4 +14,4 @@ cdef Py_ssize_t PAUSE_EVERY
 cdef class Applier:
     cdef Transactions _transactions
     cdef object _rights
-    cdef list _unfinished
+    cdef Py_ssize_t _unfinished, _unfinished_bytes

@@ -22,15 +22,28 @@ from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewri
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
-from dynomite_mp.datastore.redis.transactions import TOO_LONG, Full, Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.transactions import HEADS, TOO_LONG, Full, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.datastore.work import Applied
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, KEYS, KIND, OVERWRITE, RELOAD, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    EXPECT,
+    KEYS,
+    KIND,
+    ORIGIN,
+    OVERWRITE,
+    RELOAD,
+    WRITES,
+    Entry,
+    Write,
+)
 from dynomite_mp.protocol.log.slices import Strings, Writes, as_strings, as_writes
 from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 
 QUERY_BYTES_LEAST: Final = 256 << 10  # with its overhead, it fits the lowest client-query-buffer-limit
+ARGUMENTS_MOST: Final = 7900  # of a call in a script
+TRIES, RETRY_EVERY = 2, 5  # the limit may have been raised meanwhile
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 
 
@@ -38,7 +51,7 @@ class Applier:
     def __init__(self, transactions: Transactions, rights: Rights) -> None:
         self._transactions = transactions
         self._rights = rights
-        self._unfinished: list[int] = []  # the first entries of the large transactions since the last that ended
+        self._unfinished = self._unfinished_bytes = 0  # large transactions since the last that has ended
 
     def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
         """Run the steps and store the record, even if the datastore is full."""
@@ -46,6 +59,8 @@ class Applier:
         try:
             return (yield from self._transactions.together(with_rewrites(steps) if rewrites else steps, record, 2))
         except Full:
+            if too_long := _too_long_for_a_script(steps):
+                raise Rejected(too_long) from None
             replies = yield from self._transactions.forced(steps, record)
         if rewrites:  # forced steps run in a script, which cannot call another
             yield from self._transactions.one_by_one(only_rewrites(steps), 2)
@@ -64,11 +79,11 @@ class Applier:
             add_entry(writes, entry, checks_all)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         rejected: dict[bytes, int] = {}
-        if writes.size_bytes > QUERY_BYTES_LEAST:
-            if self._unfinished[-2:] == [entries[0].seq] * 2:
-                rejected = {key: entries[0].seq for write in writes for key in write[KEYS] or (ALL_KEYS,)}
-                applied.refusal = "the datastore closes the connection; raise its client-query-buffer-limit"
-            self._unfinished = [*self._unfinished[-1:], entries[0].seq]
+        is_large = writes.size_bytes > QUERY_BYTES_LEAST
+        if is_large and self._would_end_connection(writes.size_bytes):
+            rejected = {key: entries[0].seq for write in writes for key in write[KEYS] or (ALL_KEYS,)}
+            applied.refusal = "the datastore closes the connection; raise its client-query-buffer-limit"
+            applied.is_torn, is_large = len(rejected) > 1, False  # the reload takes several steps
         while True:
             if dirty or rejected or writes.has_keyless or writes.has_commandless:
                 applied.dirty, applied.replaced = dict(rejected), set()
@@ -82,14 +97,25 @@ class Applier:
                 break
             except Rejected as rejection:
                 _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)
-        self._unfinished.clear()
-        applied.is_torn = bool(rejected)
+                beside = _written_with(rejected, entries)
+                if TOO_LONG in rejection.replies.values():  # that is rare, so its whole transaction is reloaded
+                    rejected |= beside
+                else:
+                    applied.is_torn |= bool(beside)
+        if is_large:
+            self._unfinished = 0
         if writes.has_keyless:
             self._transactions.note_flushes(writes)
         if not are_expected(writes, replies):
             _note_failures(applied, writes, seqs, replies)
-            applied.is_torn |= TOO_LONG in list(replies)
         return applied
+
+    def _would_end_connection(self, size_bytes: int) -> bool:
+        self._unfinished += 1
+        if self._unfinished > TRIES and self._unfinished % RETRY_EVERY and 2 * size_bytes > self._unfinished_bytes:
+            return True
+        self._unfinished_bytes = size_bytes
+        return False
 
     def _writes_of(
         self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: Collection[bytes], applied: Applied,
@@ -130,6 +156,24 @@ class Applier:
                     writes.append(write)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         return writes, seqs
+
+
+def _too_long_for_a_script(steps: Sequence[Step]) -> dict[int, bytes]:
+    heads = {at: command[:64].split(b"\r\n") for at, (_, command) in enumerate(steps) if len(command) > ARGUMENTS_MOST}
+    return {
+        at: TOO_LONG for at, one in heads.items() if int(one[0][1:]) > ARGUMENTS_MOST and one[2].lower() not in HEADS
+    }
+
+
+def _written_with(rejected: dict[bytes, int], entries: Sequence[Entry]) -> dict[bytes, int]:
+    """Return the other keys of the operations that write a rejected key, with their entries."""
+    found: dict[bytes, int] = {}
+    for entry in entries:
+        for operation in entry.operations:
+            keys = {key for write in operation[WRITES] for key in write[KEYS]}
+            if operation[ORIGIN] and not (keys.isdisjoint(rejected) and keys.isdisjoint(found)):
+                found |= dict.fromkeys(keys - rejected.keys() - found.keys(), entry.seq)
+    return found
 
 
 def _may_ask_for_deadlines(steps: Sequence[Step]) -> bool:

@@ -34,12 +34,17 @@ from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_notes import calls_in
 
 MULTI, EXEC, PING = request(b"MULTI"), request(b"EXEC"), request(b"PING")
+HEADS: Final = {
+    **dict.fromkeys((b"del", b"unlink", b"mset"), 1),
+    **dict.fromkeys((b"sadd", b"srem", b"hset", b"hmset", b"hdel", b"zadd", b"zrem", b"geoadd", b"pfadd", b"xdel"), 2),
+    **dict.fromkeys((b"lpush", b"rpush", b"lpushx", b"rpushx"), 2),
+    b"xack": 3,
+}
 # A script cannot call EVAL, so this one contains the script that ends a value's pieces. A call takes fewer than
 # 8,000 arguments, so a longer command is divided behind its HEADS.
 FORCE: Final = b"""
 local function restore_joined(KEYS, ARGV) %b end
-local HEADS = {del = 1, unlink = 1, mset = 1, sadd = 2, srem = 2, hset = 2, hmset = 2, hdel = 2, lpush = 2, rpush = 2,
-  lpushx = 2, rpushx = 2, zadd = 2, zrem = 2, geoadd = 2, xdel = 2, xack = 3}
+local HEADS = {%b}
 local function in_parts(name, first, last)
   local rest, total = first + HEADS[name], 0
   while (name == 'zadd' or name == 'geoadd') and not tonumber(ARGV[rest]) do rest = rest + 1 end
@@ -50,7 +55,7 @@ local function in_parts(name, first, last)
     if type(reply) == 'table' and reply.err then return reply end
     total = (type(reply) == 'number' and not name:find('push')) and total + reply or reply
   end
-  return total
+  return name == 'pfadd' and math.min(total, 1) or total
 end
 local function run(first, last)
   if last - first > 7000 and HEADS[ARGV[first]:lower()] then return in_parts(ARGV[first]:lower(), first, last) end
@@ -67,7 +72,11 @@ while at <= #ARGV do
   replies[#replies + 1] = done and reply or (not done and {err = 'ERR too many arguments'})
   at = at + count + 1
 end
-return replies""" % (RESTORE_JOINED.replace(b"redis.call", b"redis.pcall"), RESTORE_JOINED)
+return replies""" % (
+    RESTORE_JOINED.replace(b"redis.call", b"redis.pcall"),
+    b",".join([b"%b=%d" % one for one in HEADS.items()]),
+    RESTORE_JOINED,
+)
 TOO_LONG: Final = b"-ERR too many arguments\r\n"
 UNUSED_KEY: Final = RESERVED + b"unused"
 FULL_CHECKS: Final = 10

@@ -766,6 +766,8 @@ class Replica(Jobs):
     def _count_votes(self, own: Status, campaign: Campaign) -> None:
         me, epoch, votes = self._env.me, self.copy.ballot.epoch, campaign.votes
         if outcome := self._verdict(me, {**votes, me: own}):
+            if self._job is not None and self.role is None:  # its last transaction may still change what it holds
+                return
             has_wrong_clock = self.shard.name in self._env.irreplaceable
             has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would restate expired keys
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN

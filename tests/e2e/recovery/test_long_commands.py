@@ -1,5 +1,6 @@
 """Followers whose datastores cannot take an entry in one transaction."""
 
+import os
 from pathlib import Path
 
 from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
@@ -26,6 +27,10 @@ def test_full_followers_execute_commands_with_more_arguments_than_a_script_can_p
             assert many(client, [("MULTI",), ("DEL", "s"), *writes, ("EXEC",)])[-1][1:] == [len(MANY)] * 4
         stage.cluster.wait_equal()
         assert [figures(node)["log_reloaded_keys"] for node in followers] == before
+        with at_level(leader, "DC_QUORUM") as client:  # this one cannot be divided
+            many(client, [("MULTI",), ("SET", "mark", 1), ("XADD", "x", 1, *pairs), ("EXEC",)])
+        stage.cluster.wait_equal()
+        wait_for(lambda: figures(followers[0])["log_reloaded_keys"] == before[0] + 2, 30, "both keys to be reloaded")
 
 
 def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis_8):
@@ -46,3 +51,11 @@ def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis
             wait_for(lambda: all(map(has_all, followers)), 30, "the keys at the followers")
             wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30, "a write")
         wait_for(lambda: all(figures(node)["log_reloaded_keys"] for node in followers), 30, "the reloads")
+
+
+def test_status_names_a_value_that_exceeds_the_query_buffer():
+    with log_stage(**PATIENT) as stage:
+        leader, follower, _ = leader_first(stage.cluster)
+        configure([follower], "client-query-buffer-limit", "1mb")
+        assert leader.call("SET", "large", os.urandom(2 << 20)) == b"OK"
+        wait_for(lambda: "client-query-buffer-limit" in str(follower.status()["problems"]), 30, "the warning")
