@@ -9,7 +9,7 @@ been renewed or deleted since, so the caller asks the helper Valkey before it re
 
 import heapq
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from dynomite_mp.disk.workbench import Name
@@ -25,7 +25,8 @@ CARRYING: Final = re.compile(rb"\n(?i:rename|renamenx|copy|move)\r")
 
 
 class ExpiringFields:
-    def __init__(self) -> None:
+    def __init__(self, note_progress: Callable[[int], None] = lambda _: None) -> None:
+        self._note_progress = note_progress
         self._deadlines: dict[Name, dict[bytes, int]] = {}
         self._heaps: dict[Name, list[tuple[int, bytes]]] = {}
         self.used_bytes = 0
@@ -37,6 +38,8 @@ class ExpiringFields:
                 self._deadlines[name][field] = at_ms
                 heapq.heappush(self._heaps.setdefault(name, []), (at_ms, field))
                 self.used_bytes += FIELD_COST
+                if self.used_bytes % (FIELD_COST * DUE_AT_ONCE) == 0:
+                    self._note_progress(DUE_AT_ONCE)
 
     def forget(self, name: Name) -> None:
         self._deadlines.pop(name, None)
@@ -64,6 +67,7 @@ class ExpiringFields:
         if not (SETTING.search(commands) or (self._heaps and CARRYING.search(commands))):
             return
         for frame in frame_replies(commands)[0]:
+            self._note_progress(1)
             command, *words = map(text_of, elements_of(frame.raw))
             match command.lower():
                 case b"select":
@@ -77,13 +81,24 @@ class ExpiringFields:
                     end = _lowered(words).index(b"fields", 1)
                     at_ms = _option(words[1:end], b"pxat", 0)
                     self.track((database, words[0]), ((field, at_ms) for field in words[end + 2 :: 2]))
-                case b"rename" | b"renamenx" | b"copy":
+                case b"rename" | b"renamenx":
+                    self._move((database, words[0]), (database, words[1]))
+                case b"copy":
                     self._copy((database, words[0]), (_option(words[2:], b"db", database), words[1]))
                 case b"move":
-                    self._copy((database, words[0]), (int(words[1]), words[0]))
+                    self._move((database, words[0]), (int(words[1]), words[0]))
 
     def _copy(self, source: Name, target: Name) -> None:
-        self.track(target, self._deadlines.get(source, {}).items())
+        if source in self._heaps and source != target:
+            self.forget(target)
+            self._deadlines[target], self._heaps[target] = self._deadlines[source].copy(), self._heaps[source].copy()
+            self.used_bytes += FIELD_COST * len(self._heaps[target])
+            self._note_progress(1)
+
+    def _move(self, source: Name, target: Name) -> None:
+        if source in self._heaps and source != target:
+            self.forget(target)
+            self._deadlines[target], self._heaps[target] = self._deadlines.pop(source), self._heaps.pop(source)
 
 
 def _lowered(words: list[bytes]) -> list[bytes]:

@@ -24,7 +24,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.dump_versions import Versions
-from dynomite_mp.disk.expiring_fields import ExpiringFields
+from dynomite_mp.disk.expiring_fields import CARRYING, ExpiringFields
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
@@ -119,7 +119,6 @@ class Loans:
         self._left = 0  # changed keys that the last `settle_some` left
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
-        self._expiring = ExpiringFields()
         self._undeclared: dict[Name, bytes] = {}  # keys checked out while a script ran, with their rows
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
@@ -127,6 +126,7 @@ class Loans:
         self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
         self.large_values = LargeValues(lambda: bench.is_paused)
+        self._expiring = ExpiringFields(self.large_values.note)
         records.note_large = self.large_values.note
 
     @property
@@ -311,6 +311,10 @@ class Loans:
         elif not self._versions.has_field_expiry:
             kept += read_counters(self._bench, kept, names, at_ms)
         self._journal(database, names, kept)
+        if CARRYING.search(kept) and (rows := [records.row(*name) for name in names]):
+            largest = max(self._estimated_bytes([row]) for row in rows)
+            for row in rows:  # any of them may have that value now
+                self._lent[row].journaled_bytes += largest - self._estimated_bytes([row])
         if is_incomplete:
             self._journal_values(names, at_ms)
 
@@ -419,7 +423,7 @@ class Loans:
         for loan in self._lent.values():
             self.limit.returned((loan.database, loan.key))
         self._lent.clear()
-        self._expiring = ExpiringFields()
+        self._expiring = ExpiringFields(self.large_values.note)
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._clear([request(b"FLUSHALL", b"ASYNC")])
 

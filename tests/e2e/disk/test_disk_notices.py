@@ -4,7 +4,9 @@ import asyncio
 
 import pytest
 
+from dynomite_mp.disk.expiring_fields import ExpiringFields
 from dynomite_mp.disk.large_values import PROGRESS_BYTES
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.workers.io.log import disk_notices
 from tests.kit.load.disk_store import DiskStore
 
@@ -88,3 +90,11 @@ def test_a_script_that_reads_a_hash_again_and_again_gets_time_for_one_load(tmp_p
         store.call("EVAL", "for _ = 1, 10 do redis.call('HKEYS', KEYS[1]) end", 1, "h")
         listener.send("ECHO", "end")
         assert [one // 1_000_000 for one in iter(listener.reply, b"end") if one > PROGRESS_BYTES] == [2]
+
+
+def test_a_rename_moves_the_deadlines_of_fields_without_copying_them():
+    fields = ExpiringFields()
+    fields.track((0, b"a"), [(b"f", 5), (b"g", 9)])
+    before = fields.used_bytes
+    fields.see_log(0, request("RENAME", "a", "b") + request("MOVE", "b", 2))
+    assert fields.used_bytes == before and fields.take_due((2, b"b"), 7) == [b"f"]
