@@ -9,7 +9,7 @@ been renewed or deleted since, so the caller asks the helper Valkey before it re
 
 import heapq
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from dynomite_mp.disk.workbench import Name
@@ -17,6 +17,7 @@ from dynomite_mp.protocol.redis.field_expiry import valkey_deadlines, valkey_fie
 from dynomite_mp.protocol.redis.framer import frame_replies
 from dynomite_mp.protocol.redis.replies import elements_of, text_of
 from dynomite_mp.protocol.redis.requests import integer_of
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 FIELD_COST: Final = 200  # bytes that a tracked field uses in this process
 DUE_AT_ONCE: Final = 4096
@@ -81,12 +82,10 @@ class ExpiringFields:
                     end = _lowered(words).index(b"fields", 1)
                     at_ms = _option(words[1:end], b"pxat", 0)
                     self.track((database, words[0]), ((field, at_ms) for field in words[end + 2 :: 2]))
-                case b"rename" | b"renamenx":
-                    self._move((database, words[0]), (database, words[1]))
+                case b"rename" | b"renamenx" | b"move":
+                    self._move(*_source_and_target(database, command, words))
                 case b"copy":
-                    self._copy((database, words[0]), (_option(words[2:], b"db", database), words[1]))
-                case b"move":
-                    self._move((database, words[0]), (int(words[1]), words[0]))
+                    self._copy(*_source_and_target(database, command, words))
 
     def _copy(self, source: Name, target: Name) -> None:
         if source in self._heaps and source != target:
@@ -99,6 +98,22 @@ class ExpiringFields:
         if source in self._heaps and source != target:
             self.forget(target)
             self._deadlines[target], self._heaps[target] = self._deadlines.pop(source), self._heaps.pop(source)
+
+
+def carried(database: int, commands: bytes) -> Iterator[tuple[Name, Name]]:
+    """Yield the source and the target of each RENAME, COPY or MOVE in a part of the helper Valkey's log."""
+    for frame in frame_replies(commands)[0] if CARRYING.search(commands) else ():
+        command, *words = words_in(frame.raw)
+        if command.lower() == b"select":
+            database = int(words[0])
+        elif CARRYING.fullmatch(b"\n%b\r" % command):
+            yield _source_and_target(database, command, words)
+
+
+def _source_and_target(database: int, command: bytes, words: list[bytes]) -> tuple[Name, Name]:
+    if command.lower() == b"move":
+        return (database, words[0]), (int(words[1]), words[0])
+    return (database, words[0]), (_option(words[2:], b"db", database), words[1])
 
 
 def _lowered(words: list[bytes]) -> list[bytes]:

@@ -24,7 +24,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.dump_versions import Versions
-from dynomite_mp.disk.expiring_fields import CARRYING, ExpiringFields
+from dynomite_mp.disk.expiring_fields import ExpiringFields, carried
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
 from dynomite_mp.disk.layout import Record
@@ -311,10 +311,10 @@ class Loans:
         elif not self._versions.has_field_expiry:
             kept += read_counters(self._bench, kept, names, at_ms)
         self._journal(database, names, kept)
-        if CARRYING.search(kept) and (rows := [records.row(*name) for name in names]):
-            largest = max(self._estimated_bytes([row]) for row in rows)
-            for row in rows:  # any of them may have that value now
-                self._lent[row].journaled_bytes += largest - self._estimated_bytes([row])
+        for source, target in ((records.row(*one) for one in pair) for pair in carried(database, kept)):
+            if source in self._lent and target in self._lent:
+                growth = self._estimated_bytes([source]) - self._estimated_bytes([target])
+                self._lent[target].journaled_bytes += max(growth, 0)
         if is_incomplete:
             self._journal_values(names, at_ms)
 
