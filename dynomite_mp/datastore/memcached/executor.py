@@ -28,6 +28,7 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Attempts, Job
+from dynomite_mp.datastore.memcached import conditional_stores
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
@@ -204,6 +205,8 @@ class MemcacheExecutor:
             for step in work.plan:
                 is_new = step.hides_creation and next(replies).startswith(b"NF")
                 reply = next(replies)
+                if _is_conditional(step):
+                    reply = conditional_stores.meta_reply(step.words[2], reply, next(replies))
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
@@ -266,7 +269,8 @@ class MemcacheExecutor:
         text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
         if step.hides_creation:
             commands.append(line_of(b"md", key, NO_SUCH_ID))
-        commands.append(self._ids.asked(text) if name in HAVE_IDS else text)
+        text = self._ids.asked(text) if name in HAVE_IDS else text
+        commands += conditional_stores.classic_commands(text) if _is_conditional(step) else (text,)
         if name in PROBED:
             commands.append(peek_line(key))
 
@@ -302,6 +306,12 @@ class MemcacheExecutor:
             for key, reply in zip(keys, replies, strict=True)
             if not reply.startswith(b"EX")
         ]
+
+
+def _is_conditional(step: Step) -> bool:
+    return (
+        step.kind is None and step.words[0].startswith(b"mc:ms") and bool(conditional_stores.LINE.match(step.words[2]))
+    )
 
 
 def _update_outdated(outdated: dict[bytes, Work], work: Work, writes: Sequence[Write]) -> None:
