@@ -226,6 +226,7 @@ class Bulletin:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
 
+REFUSED_VALUE: Final = "it cannot take the value of"
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, SET_ASIDE, UNSYNCED
+from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, REFUSED_VALUE, SET_ASIDE, UNSYNCED
 from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -316,6 +316,7 @@ def _replicas(survey: Survey, explained: Collection[str]) -> Iterator[Finding]:
     for row in rows:
         name, address = row.address, survey.address(row.address)
         is_working = (row.role == SERVING or is_current(row)) and row.trouble != DATASTORE_CLOCK
+        is_working &= not row.trouble.startswith(REFUSED_VALUE)  # it stays in sync while no entry can commit
         if name not in survey.reports or is_working:
             continue
         if name in explained and not (row.trouble and row.role == "no datastore" and survey.reports[name].datastore):

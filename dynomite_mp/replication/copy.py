@@ -328,6 +328,7 @@ class Copier:
             self._pager.note_large(values.writes)
         self._pager.note_refused(refused, copy.refusal, were_portable=asked.fetch.is_portable)
         if self.trouble:
+            log.error("shard %s: %s", copy.name, self.trouble)
             self._again_ms = self._env.now_ms + RETRY_MS
 
 

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final, Generic, TypeVar
 
 from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.ipc.bulletin import REFUSED_VALUE
 from dynomite_mp.protocol.log.entries import COMMAND, KEYS, KIND, MODIFY, OVERWRITE, Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.protocol.log.moves import Pulled
@@ -96,5 +97,5 @@ class Pager(Generic[Answer]):
     def note_refused(self, keys: Collection[bytes], refusal: str, *, were_portable: bool) -> None:
         """Of the values that it has just stored. After a refusal, it asks for the form that any datastore takes."""
         is_stuck = keys and were_portable
-        self.trouble = f"it cannot take the value of {next(iter(keys))!r:.200}: {refusal}" if is_stuck else ""
+        self.trouble = f"{REFUSED_VALUE} {next(iter(keys))!r:.200}: {refusal}" if is_stuck else ""
         self.is_portable = self.is_portable or bool(keys)

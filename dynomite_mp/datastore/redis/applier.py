@@ -11,7 +11,7 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
 """
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import ALL_KEYS, Job
@@ -51,6 +51,7 @@ class Applier:
     def __init__(self, transactions: Transactions, rights: Rights) -> None:
         self._transactions = transactions
         self._rights = rights
+        self._refused: dict[bytes, int] = {}  # the dirty keys that no expiry explains, from which entry on
         self._unfinished = self._unfinished_bytes = 0  # large transactions since the last that has ended
 
     def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
@@ -86,7 +87,7 @@ class Applier:
             applied.is_torn, is_large = len(rejected) > 1, False  # the reload takes several steps
         while True:
             if dirty or rejected or writes.has_keyless or writes.has_commandless:
-                applied.dirty, applied.replaced = dict(rejected), set()
+                applied.dirty, applied.replaced = {}, set()
                 chosen, seqs = self._writes_of(entries, dirty, rejected, applied, checks_all)
                 writes = as_writes(chosen)
             if len(writes) > PAUSE_EVERY:
@@ -97,17 +98,21 @@ class Applier:
                 break
             except Rejected as rejection:
                 _note_rejection(applied, rejected, list(writes), seqs, rejection.replies)
-                beside = _written_with(rejected, entries)
-                if TOO_LONG in rejection.replies.values():  # that is rare, so its whole transaction is reloaded
-                    rejected |= beside
-                else:
-                    applied.is_torn |= bool(beside)
+                if TOO_LONG in rejection.replies.values():  # that is rare, so whole entries are reloaded
+                    first = min(rejected.values())
+                    rejected |= {key: first for entry in entries if entry.seq >= first for key in entry.keys}
         if is_large:
             self._unfinished = 0
         if writes.has_keyless:
             self._transactions.note_flushes(writes)
         if not are_expected(writes, replies):
-            _note_failures(applied, writes, seqs, replies)
+            failed = _note_failures(applied, writes, seqs, replies)
+            applied.is_torn |= max(map(len, _written_with(failed, entries)), default=0) > 1
+            rejected |= failed
+        if rejected or self._refused:
+            self._refused = rejected | {key: 0 for key in self._refused if key in dirty}
+            beside = {key for keys in _written_with(self._refused, entries) for key in keys}
+            applied.is_torn |= not beside <= self._refused.keys()
         return applied
 
     def _would_end_connection(self, size_bytes: int) -> bool:
@@ -118,7 +123,7 @@ class Applier:
         return False
 
     def _writes_of(
-        self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: Collection[bytes], applied: Applied,
+        self, entries: Sequence[Entry], dirty: Collection[bytes], rejected: dict[bytes, int], applied: Applied,
         checks_all: bool,
     ) -> tuple[list[Write], list[int]]:  # fmt: skip
         """What the datastore is sent, and the sequence number of each. Writes that are left out make keys dirty."""
@@ -126,14 +131,14 @@ class Applier:
         seqs: list[int] = []
         found, replaced = applied.dirty, applied.replaced
         for entry in entries:
+            found |= {key: seq for key, seq in rejected.items() if seq <= entry.seq and key not in found}
             own = Writes()
             add_entry(own, entry, checks_all)
             is_plain = not (dirty or found or own.has_keyless or own.has_commandless)
             writes += own if is_plain else ()
             for write in () if is_plain else own:
                 keys = write[KEYS]
-                if not keys and ALL_KEYS in rejected:
-                    found[ALL_KEYS] = min(found[ALL_KEYS], entry.seq)
+                if not keys and ALL_KEYS in found:
                     continue
                 is_dirty = any(key in found or (key in dirty and key not in replaced) for key in keys)
                 if is_dirty and _replaces(write) and not any(key in rejected for key in keys):
@@ -165,15 +170,13 @@ def _too_long_for_a_script(steps: Sequence[Step]) -> dict[int, bytes]:
     }
 
 
-def _written_with(rejected: dict[bytes, int], entries: Sequence[Entry]) -> dict[bytes, int]:
-    """Return the other keys of the operations that write a rejected key, with their entries."""
-    found: dict[bytes, int] = {}
-    for entry in entries:
+def _written_with(refused: dict[bytes, int], entries: Sequence[Entry]) -> Iterator[list[bytes]]:
+    """Yield the keys of each write, for each client's operation that has a refused key."""
+    for entry in entries if refused else ():
         for operation in entry.operations:
-            keys = {key for write in operation[WRITES] for key in write[KEYS]}
-            if operation[ORIGIN] and not (keys.isdisjoint(rejected) and keys.isdisjoint(found)):
-                found |= dict.fromkeys(keys - rejected.keys() - found.keys(), entry.seq)
-    return found
+            keys = [key for write in operation[WRITES] if write[KIND] != EXPECT for key in write[KEYS]]
+            if operation[ORIGIN] and any(key in refused and refused[key] <= entry.seq for key in keys):
+                yield keys
 
 
 def _may_ask_for_deadlines(steps: Sequence[Step]) -> bool:
@@ -187,16 +190,20 @@ def _note_rejection(
     for at, reply in replies.items():
         applied.refusal = trouble(reply).detail
         for key in writes[at][KEYS] or (ALL_KEYS,):
-            rejected.setdefault(key, seqs[at])
+            rejected[key] = min(seqs[at], rejected.get(key, seqs[at]))
 
 
-def _note_failures(applied: Applied, writes: Writes, seqs: list[int], replies: Strings) -> None:
-    failed = Applied()
+def _note_failures(applied: Applied, writes: Writes, seqs: list[int], replies: Strings) -> dict[bytes, int]:
+    """Return the keys with an error that no earlier difference explains."""
+    failed, refused = Applied(), dict[bytes, int]()
     for write, seq, reply in zip(writes, seqs, replies, strict=True):
+        if is_error(reply) and write[KIND] != EXPECT and failed.dirty.keys().isdisjoint(write[KEYS]):
+            refused |= dict.fromkeys(write[KEYS], seq)
         _note_reply(failed, write, seq, reply)
     for key, seq in failed.dirty.items():
         applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
     applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
+    return refused
 
 
 def _single_key_writes(entry: Entry, applied: Applied) -> Entry:

@@ -432,8 +432,8 @@ class LocalCopy:
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
-        if applied.replaced or (applied.dirty and not applied.dirty.keys() <= self.dirty.keys()):
-            self.refusal = applied.refusal
+        if applied.replaced or applied.is_torn or (applied.dirty and not applied.dirty.keys() <= self.dirty.keys()):
+            self.refusal = applied.refusal or self.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
                 self.mark_dirty((key,), since)

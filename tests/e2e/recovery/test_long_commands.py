@@ -1,6 +1,7 @@
 """Followers whose datastores cannot take an entry in one transaction."""
 
 import os
+from functools import partial
 from pathlib import Path
 
 from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
@@ -53,9 +54,11 @@ def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis
         wait_for(lambda: all(figures(node)["log_reloaded_keys"] for node in followers), 30, "the reloads")
 
 
-def test_status_names_a_value_that_exceeds_the_query_buffer():
+def test_health_names_a_value_that_exceeds_the_query_buffer():
     with log_stage(**PATIENT) as stage:
-        leader, follower, _ = leader_first(stage.cluster)
-        configure([follower], "client-query-buffer-limit", "1mb")
-        assert leader.call("SET", "large", os.urandom(2 << 20)) == b"OK"
-        wait_for(lambda: "client-query-buffer-limit" in str(follower.status()["problems"]), 30, "the warning")
+        leader, *followers = leader_first(stage.cluster)
+        configure(followers, "client-query-buffer-limit", "1mb")
+        with leader.connect() as client:
+            client.send("SET", "large", os.urandom(2 << 20))
+            health = partial(leader.command, "health", "--conf", str(leader.conf_path))
+            wait_for(lambda: "client-query-buffer-limit" in health().stdout, 60, "the warning")

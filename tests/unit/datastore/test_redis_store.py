@@ -216,3 +216,18 @@ def test_an_invalid_expiry_hides_no_relative_one_from_the_log(replica):
     replica.other.call("SET", "k", "v")
     replica.lead("GETEX", "k", "EX", "x", "EX", 1000)
     assert replica.other.call("TTL", "k") == -1
+
+
+def transaction(seq, text):
+    writes = [(MODIFY, 0, (one.split()[1],), request(*one.split()), b"", 0) for one in text.encode().split(b";")]
+    return Entry(1, seq, 0, [(7, seq, 0, None, writes, 0)], [write[2][0] for write in writes])
+
+
+@pytest.mark.parametrize(
+    ("text", "is_torn"),
+    [("LPUSHX a 1", False), ("LPUSHX a 1; INCR b", True), ("LPUSH a 1", False), ("LPUSH a 1; INCR b", True)],
+)
+def test_a_refused_write_skips_no_earlier_entry_and_marks_a_partial_transaction(replica, text, is_torn):
+    applied = replica.run(replica.store.apply([transaction(1, "INCR a"), transaction(2, text)], (), b"next", False))
+    assert (replica.other.call("GET", "a"), applied.dirty, applied.is_torn) == (b"1", {b"a": 2}, is_torn)
+    assert replica.run(replica.store.apply([transaction(3, "INCR a; INCR c")], {b"a"}, b"last", False)).is_torn
