@@ -67,6 +67,7 @@ class Loan:
     is_expiring: bool = False
     kind: int = layout.STRING  # also for a missing key
     is_needed: bool = False  # since the last checkpoint, by a command that has no fast path
+    stored_bytes: int | None = None  # reading its record for that would copy it
     journaled_bytes: int = 0  # since its last write-back; an estimate of its growth
 
 
@@ -190,8 +191,10 @@ class Loans:
             self.large_values.note(self._estimated_bytes([self._records.row(*name)]))
 
     def _estimated_bytes(self, rows: Sequence[bytes]) -> int:
-        stored_bytes = sum(map(layout.value_bytes, self._records.get(rows, as_stored=True)))
-        return stored_bytes + sum(self._lent[row].journaled_bytes for row in rows)
+        unknown = [row for row in rows if self._lent[row].stored_bytes is None]
+        for row, record in zip(unknown, self._records.get(unknown, as_stored=True), strict=True):
+            self._lent[row].stored_bytes = layout.value_bytes(record)
+        return sum((self._lent[row].stored_bytes or 0) + self._lent[row].journaled_bytes for row in rows)
 
     def is_lent(self, name: Name) -> bool:
         return self._records.row(*name) in self._lent
@@ -390,7 +393,7 @@ class Loans:
             self.large_values.note(sum(map(len, said)) - told_bytes)
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
-                loan.journaled_bytes = 0
+                loan.stored_bytes, loan.journaled_bytes = None, 0
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
                 write_back(records, row, record.packed() if record else b"")
                 self._count(loan, record)
