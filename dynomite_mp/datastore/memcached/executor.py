@@ -310,7 +310,7 @@ class MemcacheExecutor:
 
 def _is_conditional(step: Step) -> bool:
     return (
-        step.kind is None and step.words[0].startswith(b"mc:ms") and bool(conditional_stores.LINE.match(step.words[2]))
+        step.kind is None and step.words[0].startswith(b"mc:ms") and conditional_stores.has_classic_form(step.words[2])
     )
 
 

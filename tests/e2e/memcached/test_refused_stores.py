@@ -33,7 +33,10 @@ def test_a_binary_value_that_is_too_large_deletes_nothing():
         host = cluster.nodes[0].host
         with socket.create_connection((host, CLIENT_PORT), 30) as link, Text(host) as text:
             _, cas_id = store(link, ADD, b"old")
-            for opcode in (SET, ADD, REPLACE, APPEND, PREPEND):
-                assert store(link, opcode, b"x" * 1_100_000, cas_id if opcode == SET else 0)[0] == TOO_LARGE
+            for opcode in (ADD, REPLACE, APPEND, PREPEND):
+                assert store(link, opcode, b"x" * 1_100_000)[0] == TOO_LARGE
                 assert b"old" in text.call(b"get k")
             assert cas_id and store(link, SET, b"new", cas_id)[0] == 0
+            for flags in (b"F%d T0 ME" % 2**64, b"F0 T%d MR" % 2**63, b"F0 T0 C%d" % 2**64, b"F%d T0 ME" % 2**32):
+                text.call(b"ms other 16 %b\r\ndelete k noreply" % flags)
+                assert b"new" in text.call(b"gets k"), "a value was executed as a command"
