@@ -111,8 +111,8 @@ class Applier:
             rejected |= failed
         if rejected or self._refused:
             self._refused = rejected | {key: 0 for key in self._refused if key in dirty}
-            beside = {key for keys in _written_with(self._refused, entries) for key in keys}
-            applied.is_torn |= not beside <= self._refused.keys()
+            for keys in _written_with(self._refused, entries):  # even if all are skipped, a reload may end halfway
+                applied.is_torn |= len(set(keys)) > 1
         return applied
 
     def _would_end_connection(self, size_bytes: int) -> bool:

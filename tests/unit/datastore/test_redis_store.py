@@ -231,3 +231,7 @@ def test_a_refused_write_skips_no_earlier_entry_and_marks_a_partial_transaction(
     applied = replica.run(replica.store.apply([transaction(1, "INCR a"), transaction(2, text)], (), b"next", False))
     assert (replica.other.call("GET", "a"), applied.dirty, applied.is_torn) == (b"1", {b"a": 2}, is_torn)
     assert replica.run(replica.store.apply([transaction(3, "INCR a; INCR c")], {b"a"}, b"last", False)).is_torn
+
+
+def test_a_skipped_transaction_of_several_keys_counts_as_partial_until_all_are_reloaded(replica):
+    assert replica.run(replica.store.apply([transaction(1, "LPUSHX a 1; LPUSHX b 1")], (), b"next", False)).is_torn
