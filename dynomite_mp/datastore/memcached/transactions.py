@@ -31,7 +31,7 @@ from dynomite_mp.protocol.memcache.items import item_in, line_of
 ITEMS_PER_SHARD: Final = 2
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 NO_OP: Final = b"mn\r\n"
-RECORD_SIZES: Final = (1 << 10, 16 << 10, 256 << 10)
+RECORD_SIZES: Final = (1900, 16 << 10, 256 << 10)  # the first one fits `-I 2k`
 """memcached gives each size class that it meets a page of 1 MiB, so a record of any length would waste dozens."""
 FIRST_COUNT: Final = 10**15  # the counter keeps its length, so memcached never has to allocate for it
 
