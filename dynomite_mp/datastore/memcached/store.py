@@ -137,6 +137,8 @@ class MemcacheStore:
         self._ids.mark = int.from_bytes(self._seed) % MARKS + 1  # memcached may have restarted and reuse its ids
         settings = yield from statistics(b"stats settings\r\n")
         self._keyspace.item_bytes_most = int(settings.get(b"item_size_max", 0))
+        if self._keyspace.item_bytes_most:
+            self._transactions.padded_bytes_most = self._keyspace.item_bytes_most // 2
         is_small = self._keyspace.item_bytes_most < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
         self.is_full = is_small or settings.get(b"evictions") == b"off"
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"

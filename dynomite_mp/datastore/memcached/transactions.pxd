@@ -7,6 +7,7 @@ cdef object Exchange
 
 @cython.final
 cdef class Transactions:
+    cdef public Py_ssize_t padded_bytes_most
     cdef public object flushes, delayed, ahead_s
     cdef bytes _counter_key, _record_key, _record_key_in_line
     cdef list _add

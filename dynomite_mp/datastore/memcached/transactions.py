@@ -31,7 +31,7 @@ from dynomite_mp.protocol.memcache.items import item_in, line_of
 ITEMS_PER_SHARD: Final = 2
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
 NO_OP: Final = b"mn\r\n"
-RECORD_SIZES: Final = (1900, 16 << 10, 256 << 10)  # the first one fits `-I 2k`
+RECORD_SIZES: Final = (4 << 10, 32 << 10, 256 << 10)
 """memcached gives each size class that it meets a page of 1 MiB, so a record of any length would waste dozens."""
 FIRST_COUNT: Final = 10**15  # the counter keeps its length, so memcached never has to allocate for it
 
@@ -59,6 +59,7 @@ class Transactions:
         self._add = [line_of(b"ma", self._counter_key, b"v D%d" % step) for step in range(3)]
         self._count = FIRST_COUNT
         self._record: bytes | None = None
+        self.padded_bytes_most = RECORD_SIZES[-1]
 
     def read_record(self) -> Job[bytes | None]:
         """Read the stored record on a new connection."""
@@ -106,7 +107,8 @@ class Transactions:
     def _put_record(self, record: bytes) -> bytes:
         """Return the command that stores the padded record. The item's flags are the record's length."""
         size_bytes = len(record)
-        padded = record.ljust(RECORD_SIZES[bisect_left(RECORD_SIZES, min(size_bytes, RECORD_SIZES[-1]))])
+        padded_bytes = RECORD_SIZES[bisect_left(RECORD_SIZES, min(size_bytes, RECORD_SIZES[-1]))]
+        padded = record.ljust(min(padded_bytes, self.padded_bytes_most))
         return b"ms %b %d F%d b\r\n%b\r\n" % (self._record_key_in_line, len(padded), size_bytes, padded)
 
     def _store_position(self) -> Job[None]:
