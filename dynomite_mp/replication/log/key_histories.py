@@ -111,7 +111,7 @@ class KeyHistories:
         return self._checked(history) if self._read_us else history[:]
 
     def _runs(self, history: History) -> Iterator[History]:
-        """Divide the later writes wherever a deadline passes. One that may be concurrent stays by itself."""
+        """Split the later writes at each deadline. A write that may be concurrent gets its own run."""
         deadlines, latest_us = sorted({one[DEADLINE] * 1000 for _, one in history}), self._acknowledged.latest_us
         for _, run in groupby(history[1:], lambda one: (min(one[0], latest_us + 1), bisect_right(deadlines, one[0]))):
             yield list(run)
