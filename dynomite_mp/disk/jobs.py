@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.consumers import consumers_in
 from dynomite_mp.disk.dump_versions import Versions
 from dynomite_mp.disk.loans import Job, Loans
 from dynomite_mp.disk.string_commands import has_fast_path
@@ -26,7 +27,6 @@ from dynomite_mp.protocol.redis.requests import integer_of, request
 log = logging.getLogger("dynomite_mp.disk")
 
 SCRIPTS: Final = frozenset({"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"})
-OF_CONSUMERS: Final = frozenset({"xclaim", "xautoclaim", "xreadgroup"})
 LARGE_HASH_FIELDS: Final = 1000  # a script's calls on such a hash run on its records
 PING: Final = request("PING")
 NO_FIELD_EXPIRY: Final = (
@@ -57,9 +57,10 @@ class Jobs:
         """Return the order for a command in the table, or None if the keys that it reads cannot be determined."""
         is_write, grown = row.access == "write", grown_key(row.name, database, words)
         is_write |= row.name == "pfcount" and len(words) == 2  # it caches its result in the value
+        consumers = consumers_in(row.name, database, words)
         if row.key_spec == "1:1:1" and row.name not in ("dump", "restore", "move"):
             name = database, words[1]
-            return Order(Job((frame,), 0, (name,), is_write, row.name in OF_CONSUMERS, grown, has_fast_path(row.name)))
+            return Order(Job((frame,), 0, (name,), is_write, consumers, grown, has_fast_path(row.name)))
         found = frame_keys(frame)
         names = [(database, key) for key in found.keys]
         if found.refusal == "sort_by_other_keys":
@@ -69,7 +70,7 @@ class Jobs:
             begin = request(BEGIN, b"ALL" if self._loans.limit.full else b"NEW", *(key for _, key in names))
             return Order(Job((begin, frame, END), 1, names, is_write), is_script=True)
         if row.name in FORMS:
-            return Order(Job((frame,), 0, names, is_write, row.name in OF_CONSUMERS, grown), may_block=True)
+            return Order(Job((frame,), 0, names, is_write, consumers, grown), may_block=True)
         if row.name == "restore":
             if field_expiry.has_expiring_fields(words[3]) and not self._versions.has_field_expiry:
                 log.error("%r is not stored: %s", words[1][:60], NO_FIELD_EXPIRY)

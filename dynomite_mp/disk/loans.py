@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.disk import layout
+from dynomite_mp.disk.consumers import Consumer, states_of
 from dynomite_mp.disk.dump_versions import Versions
 from dynomite_mp.disk.expiring_fields import ExpiringFields, carried
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
@@ -32,7 +33,7 @@ from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.replayable import before_field_deadlines, loadable, read_counters, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
-from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, Name, Workbench
+from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, UNLOGGED, Name, Workbench
 from dynomite_mp.protocol.redis.mislogged import OMITTED_KEYS
 from dynomite_mp.protocol.redis.replies import NULLS, elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import request
@@ -41,7 +42,6 @@ LOAN_COST: Final = 400  # bytes that a checked-out key uses in this process
 SETTLED_AT_ONCE: Final = 256
 SOME: Final = 500  # keys handled in one step, while clients wait
 SIZES: Final = re.compile(rb"db(\d+):keys=(\d+),expires=(\d+)(?:.*(?:subexpiry|volatile_items)=(\d+))?")
-UNLOGGED: Final = b"DYNOMITE.UNLOGGED"  # see workbench_module.c
 NO_FIELD: Final = -2  # from HPEXPIRETIME
 
 
@@ -52,8 +52,7 @@ class Job(NamedTuple):
     reply_at: int
     names: Sequence[Name]
     is_write: bool
-    may_be_unlogged: bool = False
-    """Redis logs neither a consumer that claimed nothing, nor the redelivery of a consumer's entries."""
+    consumers: Sequence[Consumer] = ()
     grown: Name | None = None
     """The collection to which the command adds."""
     has_fast_path: bool = False
@@ -120,6 +119,7 @@ class Loans:
         self._left = 0  # changed keys that the last `settle_some` left
         self._new: list[bytes] = []
         self._jobs: list[Job] = []
+        self.consumers: list[Consumer] = []  # those that the jobs use
         self._undeclared: dict[Name, bytes] = {}  # keys checked out while a script ran, with their rows
         self._counted = [[0, 0] for _ in range(layout.DATABASES)]
         self._is_measured = False
@@ -139,13 +139,8 @@ class Loans:
     def add(self, job: Job) -> None:
         for name in job.names:
             self._use(name, is_needed=not job.has_fast_path)
-        if job.may_be_unlogged:
-            self.mark_changed(job.names)
+        self.consumers += job.consumers
         self._jobs.append(job)
-
-    def mark_changed(self, names: Iterable[Name]) -> None:
-        """Have these keys written back, if they are checked out, even if the helper Valkey logs no change."""
-        self._changed |= {row: None for name in names if (row := self._records.row(*name)) in self._lent}
 
     def _use(self, name: Name, *, is_needed: bool = True) -> bytes:
         """Make this key the most recently used one, and return its row. The next `_lend` loads it if necessary."""
@@ -175,7 +170,9 @@ class Loans:
         said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():
             self._note(database, going, commands, at_ms)
-        self._jobs, self._undeclared = [], {}
+        for name, state in states_of(self._bench, self.consumers, database, commands, at_ms) if self.consumers else ():
+            self._journal(database, [name], state, is_watched=False)
+        self._jobs, self._undeclared, self.consumers = [], {}, []
         replies, at = [], 0
         for job, refusal in zip(jobs, refused, strict=True):
             replies.append(refusal or said[at + job.reply_at])
@@ -327,7 +324,7 @@ class Loans:
             self._expiring.forget(name)  # the write-back reads the deadlines again
         self._settle_at([self._records.row(*name) for name in names], at_ms or 0)
 
-    def _journal(self, database: int, names: Collection[Name], commands: bytes) -> None:
+    def _journal(self, database: int, names: Collection[Name], commands: bytes, *, is_watched: bool = True) -> None:
         records = self._records
         self.limit.written(names)
         for name in names:
@@ -335,7 +332,7 @@ class Loans:
             self._lent[row].journaled_bytes += len(commands) // len(names)
             if not self._lent[row].is_counted:
                 self._unrecorded.add(row)
-            if records.written is not None:
+            if is_watched and records.written is not None:
                 records.written.append(row + name[1])
         records.note(layout.NOTE_COMMANDS, msgpack.packb((database, list(names), commands)))
 

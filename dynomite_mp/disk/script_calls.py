@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dynomite_mp.disk.jobs import LARGE_HASH_FIELDS, OF_CONSUMERS, keys_elsewhere
+from dynomite_mp.disk.consumers import consumers_in
+from dynomite_mp.disk.jobs import LARGE_HASH_FIELDS, keys_elsewhere
 from dynomite_mp.disk.loans import Loans
 from dynomite_mp.disk.records import Records
 from dynomite_mp.disk.string_commands import has_fast_path, plain_reply
@@ -88,6 +89,5 @@ class ScriptCalls:
         self, command: str, database: int, words: list[bytes], names: list[Name], *, is_needed: bool
     ) -> bytes | None:
         refusal = self._loans.lend_to_script(names, is_needed=is_needed)
-        if command in OF_CONSUMERS:
-            self._loans.mark_changed((database, key) for key in frame_keys(request(*words)).keys)
+        self._loans.consumers += consumers_in(command, database, words)
         return refusal or self._loans.limit.refusal(grown_key(command, database, words))

@@ -53,6 +53,7 @@ SETTINGS: Final = {
 SELECT: Final = tuple(request("SELECT", database) for database in range(layout.DATABASES))
 MULTI, EXEC = request("MULTI"), request("EXEC")
 CLOCK: Final = b"DYNOMITE.CLOCK"  # see workbench_module.c
+UNLOGGED: Final = b"DYNOMITE.UNLOGGED"
 RUN_CLOCK: Final = request(CLOCK, 0)
 
 Name = tuple[int, bytes]
