@@ -28,7 +28,6 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import Attempts, Job
-from dynomite_mp.datastore.memcached import conditional_stores
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
@@ -70,6 +69,7 @@ from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek_line, put
+from dynomite_mp.protocol.memcache.trial_stores import needs_trial, trial_of
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -205,8 +205,6 @@ class MemcacheExecutor:
             for step in work.plan:
                 is_new = step.hides_creation and next(replies).startswith(b"NF")
                 reply = next(replies)
-                if _is_conditional(step):
-                    reply = conditional_stores.meta_reply(step.words[2], reply, next(replies))
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
@@ -257,9 +255,14 @@ class MemcacheExecutor:
         used: set[bytes] = set()
         for step in steps:
             words = step.words
-            if words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T"):
+            if has_trial := words[0].startswith(b"mc:ms.") and needs_trial(words[2]):
+                commands.append(trial_of(words[2]))
+            if has_trial or (words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T")):
                 replies += yield from self._transactions.write(commands, record, is_last=False)
                 commands, used, record = [], set(), None
+            if has_trial and (reply := replies.pop()).startswith(FAILED):
+                replies += [reply] * (1 + (words[0] in PROBED))
+                continue
             used.update(keys_in(words))
             self._add_commands(step, commands, now_ms)
         return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
@@ -269,8 +272,7 @@ class MemcacheExecutor:
         text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
         if step.hides_creation:
             commands.append(line_of(b"md", key, NO_SUCH_ID))
-        text = self._ids.asked(text) if name in HAVE_IDS else text
-        commands += conditional_stores.classic_commands(text) if _is_conditional(step) else (text,)
+        commands.append(self._ids.asked(text) if name in HAVE_IDS else text)
         if name in PROBED:
             commands.append(peek_line(key))
 
@@ -306,12 +308,6 @@ class MemcacheExecutor:
             for key, reply in zip(keys, replies, strict=True)
             if not reply.startswith(b"EX")
         ]
-
-
-def _is_conditional(step: Step) -> bool:
-    return (
-        step.kind is None and step.words[0].startswith(b"mc:ms") and conditional_stores.has_classic_form(step.words[2])
-    )
 
 
 def _update_outdated(outdated: dict[bytes, Work], work: Work, writes: Sequence[Write]) -> None:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.memcache import command_lines
 from dynomite_mp.protocol.memcache.items import line_of
+from dynomite_mp.protocol.memcache.trial_stores import MARK
 from dynomite_mp.protocol.redis.requests import request
 
 HEADER: Final = struct.Struct(">BBHBBHI4sQ")
@@ -178,13 +179,14 @@ def _touching(wanted: bytes, packet: Packet) -> bytes:
 def _storing(mode: bytes, packet: Packet) -> bytes:
     """Build the line for set, add or replace. With a cas id, each of them is a cas."""
     flags = [b"F%d T%d" % (int.from_bytes(packet.extras[:4]), _expiry(packet.extras))]
-    flags += _compared(packet) or [mode] * bool(mode)
-    has_id = OPERATIONS[packet.opcode].hushed is None
-    return _meta(b"ms", packet, b"%d" % packet.value_bytes, *flags, *[b"c"] * has_id)
+    flags += _compared(packet) + [b"c"] * (OPERATIONS[packet.opcode].hushed is None)
+    if mode:
+        flags += b"MR" if packet.cas else mode, MARK
+    return _meta(b"ms", packet, b"%d" % packet.value_bytes, *flags)
 
 
 def _joining(mode: bytes, packet: Packet) -> bytes:
-    return _meta(b"ms", packet, b"%d" % packet.value_bytes, mode, b"c", *_compared(packet))
+    return _meta(b"ms", packet, b"%d" % packet.value_bytes, b"c", *_compared(packet), mode, MARK)
 
 
 def _deleting(packet: Packet) -> bytes:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, put
+from dynomite_mp.protocol.memcache.trial_stores import needs_trial
 from dynomite_mp.protocol.redis.requests import request
 
 UNCHANGED: Final = (b"NOT_", b"EX", b"NS", b"NF", b"EN", b"CLIENT_ERROR", b"ERROR", b"-")
@@ -42,13 +43,17 @@ def repetition_of(words: Words, reply: bytes) -> bytes:
 
     Only the primary can check a cas id, so the others get none.
     """
-    if reply.startswith(UNCHANGED):
+    if _is_unchanged(words, reply):
         return b""
     if reply.startswith(FAILED):
         return put(words[1], None)
     name, key, *rest = words[2][:-2].split(b" ")
     line = b" ".join((name, key, *(word for word in rest if not word.startswith(b"C")))) + b"\r\n"
     return request(*words[:2], line, *words[3:])
+
+
+def _is_unchanged(words: Words, reply: bytes) -> bool:
+    return reply.startswith(UNCHANGED) or (reply.startswith(FAILED) and needs_trial(words[2]))
 
 
 def _flags(line: bytes, first: int = 2) -> dict[bytes, bytes]:
@@ -64,7 +69,7 @@ def _stored(words: Words, reply: bytes) -> bytes:
 
 def _meta_stored(words: Words, reply: bytes) -> bytes:
     flags = _flags(words[2], 3)
-    if reply.startswith(UNCHANGED):
+    if _is_unchanged(words, reply):
         return b""
     if reply.startswith(FAILED) or (b"I" in flags and b"C" in flags):  # the leader may hold it as stale
         return put(words[1], None)

@@ -3,40 +3,57 @@
 import shutil
 import socket
 import struct
+from bisect import bisect_left
+from itertools import product
 
 import pytest
 
-from tests.kit.cluster import LAYOUTS, running_cluster
+from tests.kit.cluster import running_cluster
 from tests.kit.load.memcache_client import Text
-from tests.kit.nodes import CLIENT_PORT
+from tests.kit.nodes import CLIENT_PORT, wait_for
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 HEADER = struct.Struct(">BBHBBHIIQ")
-SET, ADD, REPLACE, APPEND, PREPEND = 1, 2, 3, 14, 15
+GET, SET, ADD, REPLACE, APPEND, PREPEND = 0, 1, 2, 3, 14, 15
 TOO_LARGE = 3
+SIZES = range(2**20 - 128, 2**20)
 
 
-def store(link, opcode, value, cas_id=0):
-    """Return the status and the cas id."""
-    extras = bytes(8 if opcode < APPEND else 0)
-    body = extras + b"k" + value
-    link.sendall(HEADER.pack(0x80, opcode, 1, len(extras), 0, 0, len(body), 0, cas_id) + body)
+def store(link, opcode, key, value, cas_id=0):
+    """Return the status, the cas id and the body."""
+    extras = bytes(8 if GET < opcode < APPEND else 0)
+    body = extras + key + value
+    link.sendall(HEADER.pack(0x80, opcode, len(key), len(extras), 0, 0, len(body), 0, cas_id) + body)
     with link.makefile("rb") as replies:
         *_, status, size, _, cas_id = HEADER.unpack(replies.read(HEADER.size))
-        replies.read(size)
-    return status, cas_id
+        return status, cas_id, replies.read(size)
 
 
-def test_a_binary_value_that_is_too_large_deletes_nothing():
-    with running_cluster(LAYOUTS["1x3"], data_store="memcache", peer_silence_ms=5000) as cluster:
-        cluster.wait_leading()
+def largest_value(link, key):
+    return bisect_left(SIZES, True, key=lambda size: store(link, SET, key, bytes(size))[0] == TOO_LARGE) + SIZES[0] - 1
+
+
+@pytest.mark.parametrize(("racks", "replication"), [(3, "log"), (3, "fanout"), (1, "log")])
+def test_a_binary_value_that_is_too_large_deletes_nothing(racks, replication):
+    settings = {"data_store": "memcache", "replication": replication, "peer_silence_ms": 5000}
+    with running_cluster({"dc1": {f"r{at}": "o" for at in range(racks)}}, **settings) as cluster:
+        if racks > 1 and replication == "log":
+            cluster.wait_leading()
         host = cluster.nodes[0].host
         with socket.create_connection((host, CLIENT_PORT), 30) as link, Text(host) as text:
-            _, cas_id = store(link, ADD, b"old")
-            for opcode in (ADD, REPLACE, APPEND, PREPEND):
-                assert store(link, opcode, b"x" * 1_100_000)[0] == TOO_LARGE
-                assert b"old" in text.call(b"get k")
-            assert cas_id and store(link, SET, b"new", cas_id)[0] == 0
+            for key in (b"a key with spaces\0", b"k"):
+                value = bytes(largest_value(link, key))
+                store(link, SET, key, b"first")
+                assert store(link, REPLACE, key, value)[0] == 0
+                _, cas_id, _ = store(link, REPLACE, key, b"old")
+                for opcode, given_id in product((ADD, REPLACE, APPEND, PREPEND), (0, cas_id)):
+                    assert store(link, opcode, key, value + b"x", given_id)[0] == TOO_LARGE
+                    assert store(link, GET, key, b"") == (0, cas_id, bytes(4) + b"old")
+            assert store(link, APPEND, b"k", b"er", cas_id)[0] == 0
+            for node in cluster.nodes:
+                with Text(node.host) as other:
+                    wait_for(lambda: b"older" in other.call(b"get k"))
+            assert store(link, ADD, b"k", b"new", store(link, GET, b"k", b"")[1])[0] == 0
             for flags in (b"F%d T0 ME" % 2**64, b"F0 T%d MR" % 2**63, b"F0 T0 C%d" % 2**64, b"F%d T0 ME" % 2**32):
                 text.call(b"ms other 16 %b\r\ndelete k noreply" % flags)
                 assert b"new" in text.call(b"gets k"), "a value was executed as a command"

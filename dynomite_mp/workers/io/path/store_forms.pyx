@@ -20,6 +20,8 @@ from dynomite_mp.protocol.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
 from dynomite_mp.protocol.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
 
+from dynomite_mp.protocol.memcache import trial_stores
+
 
 @cython.no_gc
 @cython.freelist(1024)
@@ -51,7 +53,7 @@ cdef class StoreForms:
         cdef object kept = p[:n]
         cdef Original original
         cdef RequestScan scan
-        cdef Slot* slot
+        cdef Slot* slot = NULL
         cdef bytes text
         cdef bint is_typed = p == self.typed.array and n == self.typed.scan.pos
         if is_typed and self.typed.text_len:
@@ -67,7 +69,11 @@ cdef class StoreForms:
             original = Original.__new__(Original)
             original.request, original.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
             kept, p, n = original, text, len(text)
-        slot = conn.enqueue(NULL, 0, p, n)
+            if p[0] == c"m" and trial_stores.needs_trial(text):
+                enqueue_trial(conn, text)
+                slot = enqueue_part(conn, p, n)
+        if slot == NULL:
+            slot = conn.enqueue(NULL, 0, p, n)
         if slot != NULL:
             Py_INCREF(kept)
             slot.original = <void*>kept
@@ -118,9 +124,9 @@ cdef class StoreForms:
         cdef uint32_t token = 0
         cdef bytes key
         cdef list written = []
-        if self.protocol.for_store != NULL:
-            return original.plan(p[:n])
         refusal, conn.refusal = conn.refusal, None
+        if self.protocol.for_store != NULL:
+            return refusal or original.plan(p[:n])
         done = original.plan.finish(p[:n], refusal)
         for key in self.keys_of(original.request, len(original.request)) if done.is_unsure else ():
             done.keys[key] = None
@@ -176,6 +182,12 @@ cdef class StoreForms:
             while self.protocol.walk_key(&walk, &key, &index):
                 keys.append(p[key.off:key.off + key.len])
         return keys
+
+
+cdef int enqueue_trial(DatastoreConn conn, bytes text) except -1:
+    cdef bytes trial = trial_stores.trial_of(text)
+    enqueue_part(conn, trial, len(trial)).kind = SLOT_PART
+    return conn.shut_gate(lambda open_gate: open_gate(trial_stores.without_effect(text) if conn.refusal else b""))
 
 
 cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:
