@@ -61,6 +61,7 @@ def test_the_command_reference_says_where_a_command_runs():
 
 def test_the_errors_that_troubleshooting_explains_exist():
     errors = (ROOT / "docs/troubleshooting.md").read_text().partition("\n## ")[2].partition("## A node does not")[0]
+    errors += (ROOT / "docs/fanout.md").read_text().split("\n## Troubleshooting")[1]
     quoted = re.findall(r"^(?:###|\|) `(.+?)`", errors, re.MULTILINE)
     reference = reference_tables.errors()
     assert quoted and [text for text in quoted if text not in reference] == []
