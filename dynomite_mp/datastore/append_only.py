@@ -52,8 +52,10 @@ FIRST_BASE: Final = "appendonly.aof.1.base.rdb"
 EMPTY_BYTES_MOST: Final = 128  # such an RDB has no room for a stored position
 ENDS: Final = "ends.json"
 GAP: Final = "gap-in-"
-NAME: Final = re.compile(r"appendonly\.aof\.(\d+)\.(base|incr)\.(rdb|aof)")
-MANIFEST_LINE: Final = re.compile(r"file (\S+) seq (\d+) type ([bih])( (start|end)offset -?\d+)*")
+NAME: Final = re.compile(r"appendonly\.aof\.(?P<seq>\d+)\.(?P<kind>base|incr)\.(rdb|aof)")
+MANIFEST_LINE: Final = re.compile(
+    r"file (?P<file>\S+) seq (?P<seq>\d+) type (?P<type>[bih])( (start|end)offset -?\d+)*"
+)
 REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
 END_WITHOUT_CHECKSUM: Final = b"\xff" + bytes(8)  # with `rdbchecksum no`
 PIECE_BYTES: Final = 1 << 20
@@ -248,10 +250,10 @@ def _files_in_order(directory: Path) -> list[Path]:
     for path in folder.iterdir() if folder.is_dir() else ():
         if not (found := NAME.fullmatch(path.name)) or not path.stat().st_size:
             continue
-        numbers = [number for kind, number in listed.values() if kind == found[2][0]]
+        numbers = [number for kind, number in listed.values() if kind == found["kind"][0]]
         # The server writes a base file before the manifest that names it. Its first one is empty.
-        is_expected = found[2] == "base" and (numbers or (not listed and found[1] == "1"))
-        if int(found[1]) > max(numbers, default=0) and not is_expected:
+        is_expected = found["kind"] == "base" and (numbers or (not listed and found["seq"] == "1"))
+        if int(found["seq"]) > max(numbers, default=0) and not is_expected:
             raise Damaged(f"{folder / MANIFEST} does not list {path.name}")
     return [folder / name for name in sorted(listed, key=listed.__getitem__)]
 
@@ -263,9 +265,10 @@ def _listed(manifest: Path) -> dict[str, tuple[str, int]]:
     if not rows or not all(rows):
         raise Damaged(f"{manifest} is damaged")
     for row in filter(None, rows):
-        if (name := NAME.fullmatch(row[1])) and (name[1] != row[2] or row[3] not in (name[2][0], "h")):
+        name = NAME.fullmatch(row["file"])
+        if name and (name["seq"] != row["seq"] or row["type"] not in (name["kind"][0], "h")):
             raise Damaged(f"{manifest} is damaged")
-    return {row[1]: (row[3], int(row[2])) for row in rows if row and row[3] != "h"}
+    return {row["file"]: (row["type"], int(row["seq"])) for row in rows if row and row["type"] != "h"}
 
 
 def _scan(path: Path, chain: PositionChain | None) -> tuple[int, bool]:

@@ -69,7 +69,8 @@ class GapWatch:
 
     def _rewrite(self, sock: socket.socket, base: Path | None, loss: str) -> None:
         """A rewrite that fails leaves the base file, and must not be repeated at each sync."""
-        if base != self._rewritten[0] or time.monotonic() > self._rewritten[1] + REWRITE_AGAIN_S:
+        rewritten_base, rewritten_s = self._rewritten
+        if base != rewritten_base or time.monotonic() > rewritten_s + REWRITE_AGAIN_S:
             self._rewritten = base, time.monotonic()
             log.error("the append-only files in %s %s, so they are rewritten", self._directory, loss)
             if isinstance(reply := _ask(sock, request("BGREWRITEAOF")), Exception):

@@ -134,7 +134,7 @@ def key_sizes(names: Sequence[bytes], above_bytes: int, most: int) -> Question[l
     """Return the largest of these keys that take more than `above_bytes`. The names are those of `Dialect.page`."""
     sizes = yield from ask_all([("MEMORY", "USAGE", name) for name in names])
     pairs = [(size, name) for size, name in zip(sizes, names, strict=True) if isinstance(size, int)]
-    largest = sorted((pair for pair in pairs if pair[0] > above_bytes), reverse=True)[:most]
+    largest = sorted(((size, name) for size, name in pairs if size > above_bytes), reverse=True)[:most]
     kinds = yield from ask_all([("TYPE", name) for _, name in largest])
     found = []
     for (size, name), kind in zip(largest, kinds, strict=True):

@@ -23,6 +23,8 @@ ALL_KEYS: Final = RESERVED + b"*"
 """Among dirty or changed keys: there are more, and only a full sync finds them."""
 TimedWrite = tuple[Any, ...]
 """A timestamp, a write, and any fields of the caller."""
+WHEN: Final = 0
+WRITE: Final = 1
 UNFOLDED_MOST: Final = 32
 REPEATED_MOST: Final = 100_000
 """Writes that are repeated on top of a late overwrite. They run in one transaction, for which all clients wait."""

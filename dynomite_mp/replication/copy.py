@@ -53,6 +53,8 @@ RETRY_MS: Final = 5000  # after the datastore has refused values in every form
 Cursor = int | bytes
 Place = tuple[int, Cursor]
 """The number of a pass, and the cursor in it."""
+PASS: Final = 0
+CURSOR: Final = 1
 Owns = Callable[[bytes], bool] | None
 
 
@@ -124,7 +126,7 @@ class Copier:
 
     @property
     def is_scanning(self) -> bool:
-        return self._place[0] < len(self._passes) or any(asked.place for asked, _ in self._arrived)
+        return self._place[PASS] < len(self._passes) or any(asked.place for asked, _ in self._arrived)
 
     @property
     def is_done(self) -> bool:
@@ -229,8 +231,8 @@ class Copier:
 
     def _ask_about_own(self, scan: Pass) -> Job[None]:
         datastore, place, number = self._copy.datastore, self._place, self._scan
-        assert isinstance(place[1], int)
-        after, keys = yield from datastore.scan(place[1], self._pager.page_keys)
+        assert isinstance(place[CURSOR], int)
+        after, keys = yield from datastore.scan(place[CURSOR], self._pager.page_keys)
         if scan.which is Keys.EXPIRING:
             keys = yield from datastore.expiring(keys, scan.bound)
         self.progress += 1
@@ -240,7 +242,7 @@ class Copier:
             self._advance(after or None, ())
 
     def _ask(self, keys: Sequence[bytes], cursor: Cursor | None, place: Place | None, own: int = 0) -> None:
-        scan, self._source = self._passes[place[0]] if place else Pass(), self._source or self._choose_source()
+        scan, self._source = self._passes[place[PASS]] if place else Pass(), self._source or self._choose_source()
         skip = () if cursor is None else self._pager.skipped(self._copy.dirty)
         fetch = Fetch(
             0, self._env.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
@@ -255,7 +257,7 @@ class Copier:
         self._env.send(self._source, self._shard.name, fetch._replace(epoch=self._log_info.epoch, after=after))
 
     def _advance(self, cursor: Cursor | None, page: Sequence[Write]) -> None:
-        self._place = (self._place[0] + 1, 0) if cursor is None else (self._place[0], cursor)
+        self._place = (self._place[PASS] + 1, 0) if cursor is None else (self._place[PASS], cursor)
         self._resize(page)
 
     def _resize(self, page: Sequence[Write]) -> None:
@@ -366,7 +368,7 @@ class Source:
         """The first entry that a move or a scan of the changed keys still needs."""
         oldest_ms = self._env.now_ms - UNUSED_TIMEOUTS * self._env.limits.timeout_ms
         self._scans = {member: scan for member, scan in self._scans.items() if scan.used_ms >= oldest_ms}
-        self._retained = {reader: one for reader, one in self._retained.items() if one[1] >= oldest_ms}
+        self._retained = {reader: (seq, at_ms) for reader, (seq, at_ms) in self._retained.items() if at_ms >= oldest_ms}
         needed = (*(scan.keep_from for scan in self._scans.values()), *(seq for seq, _ in self._retained.values()))
         return min(needed, default=UNLIMITED)
 
@@ -456,9 +458,10 @@ class Source:
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
         elif page := (yield from self._small_page(reader, fetch, owns)):
-            keys = [key for key in page[1] if key not in fetch.skip] if fetch.skip else page[1]
+            cursor, listed = page
+            keys = [key for key in listed if key not in fetch.skip] if fetch.skip else listed
             writes = yield from copy.datastore.page_values(keys, fetch.is_portable, env.wall_ms())
-            values = values._replace(writes=writes, cursor=page[0])
+            values = values._replace(writes=writes, cursor=cursor)
         else:
             values = values._replace(is_void=True)
         yield from copy.datastore.verify()
@@ -488,10 +491,11 @@ class Source:
         """List fewer keys from the same cursor until their values are small enough."""
         datastore = self._copy.datastore
         while page := (yield from self._page(member, fetch)):
-            keys = page[1] if owns is None else list(filter(owns, page[1]))
+            cursor, listed = page
+            keys = listed if owns is None else list(filter(owns, listed))
             count = len(keys) if fetch.page_keys <= PAGE_KEYS_FIRST else (yield from fitting(datastore, keys))
             if count == len(keys):
-                return page[0], keys
+                return cursor, keys
             fetch = fetch._replace(page_keys=min(count, fetch.page_keys // 2))
         return None
 

@@ -15,6 +15,7 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from dynomite_mp.protocol.log.entries import SEQ
 from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.shards import Shard
 
@@ -55,7 +56,7 @@ def view_with_log(
     shard: Shard, statuses: Mapping[str, Status], linked: Collection[str], *, needs_quorum: bool
 ) -> ShardView:
     """`statuses` are those of the reachable replicas. `linked` are this node and those that it reaches directly."""
-    leader = max(statuses, key=lambda one: (statuses[one].role, abs(statuses[one].term)), default="")
+    leader = max(statuses, key=lambda one: statuses[one].precedence, default="")
     leading = statuses[leader] if leader and statuses[leader].role else None
     lags_ms = {member: lag_ms for member, _, lag_ms in leading.lags} if leading else {}
     in_sync = (leader, *leading.in_sync) if leading else ()
@@ -63,7 +64,7 @@ def view_with_log(
     for member, status in sorted(statuses.items()):
         is_close = status.contents < Contents.LOST and lags_ms.get(member, BRIEF_LAG_MS) < BRIEF_LAG_MS
         is_usable, is_in_sync = status.is_open and status.can_lead, member in in_sync
-        progress = lags_ms.get(member, 0), status.position[1]
+        progress = lags_ms.get(member, 0), status.position[SEQ]
         replicas.append(ReplicaView(member, is_usable, is_in_sync, is_in_sync or is_close, *progress))
     can_elect = sum(status.is_open for status in statuses.values()) >= (shard.majority if needs_quorum else 1)
     if leading is None:

@@ -156,7 +156,7 @@ class Applier:
                     writes.append(write)
                 elif not keys and write[COMMAND].startswith(HEAD):  # a script of an earlier release's entry
                     rules, script = opened(write[COMMAND])
-                    writes += [(*write[:3], command, b"", 0) for command in self._rights.around([rules], [script])]
+                    writes += [(*write[:COMMAND], one, b"", 0) for one in self._rights.around([rules], [script])]
                 elif write[COMMAND]:
                     writes.append(write)
             seqs += [entry.seq] * (len(writes) - len(seqs))

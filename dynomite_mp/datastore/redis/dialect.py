@@ -312,7 +312,8 @@ def _expiries_of_old(keys: Sequence[bytes]) -> Asked:
     now, *left = yield from ask_all([(b"TIME",), *((b"PTTL", key) for key in keys)])
     if isinstance(now, hiredis.ReplyError):
         return [now] * len(keys)
-    now_ms = int(now[0]) * 1000 + int(now[1]) // 1000
+    seconds, microseconds = now
+    now_ms = int(seconds) * 1000 + int(microseconds) // 1000
     return [now_ms + ms if isinstance(ms, int) and ms >= 0 else ms for ms in left]
 
 
@@ -338,7 +339,7 @@ READ_WHOLE: Final[dict[bytes, tuple[bytes, ...]]] = {
 def _values(wanted: Sequence[tuple[bytes, bytes]]) -> Question[list[Any]]:
     """Read the complete value of each (key, type), or None if the key is gone or has changed its type."""
     sized = [place for place, (_, kind) in enumerate(wanted) if kind in SIZES]
-    sizes = yield from ask_all([(SIZES[wanted[place][1]], wanted[place][0]) for place in sized])
+    sizes = yield from ask_all([(SIZES[kind], key) for key, kind in wanted if kind in SIZES])
     large = {place: size for place, size in zip(sized, sizes, strict=True) if isinstance(size, int) and size > CHUNK}
     small = [place for place in range(len(wanted)) if place not in large]
     replies = yield from ask_all([_whole(*wanted[place]) for place in small])
@@ -408,7 +409,8 @@ def _stream(key: bytes, _size: int) -> Question[list[Any] | None]:
         found += part
         if len(part) < CHUNK:
             return found
-        first = b"(" + part[-1][0]
+        last_id, *_ = part[-1]
+        first = b"(" + last_id
 
 
 IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {

@@ -238,7 +238,7 @@ cdef class RedisExecutor:
             for script in plan.scripts.values():
                 if len(script.words[0]) == 5 and script.words[0].lower() == b"fcall":
                     function = self.functions.get(script.words[1].lower())
-                    if function is None or b"no-writes" not in function[2]:
+                    if function is None or b"no-writes" not in function.flags:
                         return True
         return False
 

@@ -37,7 +37,7 @@ class ExistingDatabases:
             if is_error(impossible) and not is_error(reply):
                 self._known.add(database)
         missing = [at for at, (database, _) in enumerate(steps) if database not in self._known]
-        return [step if step[0] in self._known else LEFT_OUT for step in steps], missing
+        return [(database, command) if database in self._known else LEFT_OUT for database, command in steps], missing
 
 
 def first_missing(databases: int) -> Job[int]:

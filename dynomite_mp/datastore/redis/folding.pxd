@@ -1,1 +1,4 @@
-# Only Python code uses this module; see folding.pyx.
+# See folding.pyx.
+
+cdef enum:                          # the fields of a datastore.interface.TimedWrite
+    TIMED_WHEN, TIMED_WRITE

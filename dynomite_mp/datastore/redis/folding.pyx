@@ -7,7 +7,7 @@ Invariant: the result has the effect of the run, if no deadline passes within it
 
 from decimal import Decimal, InvalidOperation
 
-from dynomite_mp.protocol.log.entries import MODIFY
+from dynomite_mp.protocol.log.entries import COMMAND, KIND, MODIFY
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -49,11 +49,11 @@ cdef class FoldedRun:
 
     cdef bint take(self, tuple write, bytes name, share) except -1:
         if name is NEW_DEADLINE:
-            if write[0] == MODIFY or share not in (b"nx", b"lt"):       # else only the first attempt can succeed
-                self.expiries.pop((write[0], share), None)
-            self.expiries.setdefault((write[0], share), write)
+            if write[KIND] == MODIFY or share not in (b"nx", b"lt"):       # else only the first attempt can succeed
+                self.expiries.pop((write[KIND], share), None)
+            self.expiries.setdefault((write[KIND], share), write)
             return True
-        if not self.shares and write is not self.first[1]:              # the write may create the key
+        if not self.shares and write is not self.first[TIMED_WRITE]:    # the write may create the key
             return False
         if self.shares and (name != self.name or len(self.shares) >= SHARES_MOST or self.size_bytes > JOINED_BYTES):
             return False
@@ -66,8 +66,9 @@ cdef class FoldedRun:
         writes = [self.change] if self.shares else []
         if len(self.shares) > 1:
             total = b"".join(self.shares) if self.name == b"APPEND" else str(sum(self.shares)).encode()
-            writes = [(*self.change[:3], request(self.name, words_in(self.change[3])[1], total), b"", 0)]
-        return [(self.first[0], write, *self.first[2:]) for write in (*writes, *self.expiries.values())]
+            writes = [(*self.change[:COMMAND], request(self.name, words_in(self.change[COMMAND])[1], total), b"", 0)]
+        when, _, *others = self.first
+        return [(when, write, *others) for write in (*writes, *self.expiries.values())]
 
 
 def folded(list items, bint with_fractions=True):
@@ -76,18 +77,20 @@ def folded(list items, bint with_fractions=True):
     cdef tuple item, write, meaning
     cdef FoldedRun run = None
     for item in items:
-        write, meaning = item[1], UNFOLDABLE
-        if write[0] <= MODIFY and write[3] and not 0 < write[5] <= item[0] // 1000:
-            meaning = known.get(write[3])
+        write, meaning = item[TIMED_WRITE], UNFOLDABLE
+        kind, _, _, command, _, deadline = write
+        if kind <= MODIFY and command and not 0 < deadline <= item[TIMED_WHEN] // 1000:
+            meaning = known.get(command)
             if meaning is None:
                 known = known if len(known) < CACHED_SHARES else {}
-                meaning = known[write[3]] = share_of(write[3], with_fractions)
-        if run is not None and (meaning is UNFOLDABLE or not run.take(write, meaning[0], meaning[1])):
+                meaning = known[command] = share_of(command, with_fractions)
+        name, share = meaning
+        if run is not None and (meaning is UNFOLDABLE or not run.take(write, name, share)):
             found += run.items()
             run = None
         if meaning is UNFOLDABLE:
             found.append(item)
         elif run is None:
             run = FoldedRun(item)
-            run.take(write, meaning[0], meaning[1])
+            run.take(write, name, share)
     return found if run is None else found + run.items()

@@ -3,6 +3,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from dynomite_mp.datastore.redis.folding cimport TIMED_WHEN, TIMED_WRITE
+
 import re
 from bisect import bisect_right, insort
 from operator import itemgetter
@@ -24,6 +26,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 cdef enum:
     NEVER = -1
     EXPIRY_MARGIN_MS = 1000
+    ASSIGNED_WHEN = 0               # a field of the values of KeyConflicts.assigned
 
 cdef tuple UNASSIGNED = (NEVER, False)
 cdef frozenset REMOVALS = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
@@ -102,7 +105,8 @@ cdef class KeyConflicts:
             for element in found.fields:
                 self.popped[element] = self.popped.get(element, 0) - 1
         elif action == "append":
-            self.stream_ms = max(self.stream_ms, stream_id_of(write)[1])
+            _, id_ms = stream_id_of(write)
+            self.stream_ms = max(self.stream_ms, id_ms)
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
@@ -117,7 +121,7 @@ cdef class KeyConflicts:
         if action != "expire" and (write[KIND] != CREATE or found.meaning is not OTHER):
             self.families.add(family)
         for field in found.fields if action in ("assign", "add") else ():
-            if timestamp < self.assigned.get(field, UNASSIGNED)[0]:
+            if timestamp < self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]:
                 continue
             if action == "add" or write[KIND] == CREATE:
                 insert_timed(self.added.setdefault(field, []), timestamp, write)
@@ -135,7 +139,7 @@ cdef class KeyConflicts:
                 self.outdate_field(field, timestamp, found)
 
     cdef outdate_field(self, bytes field, int64_t timestamp, Parsed found):
-        assigned = self.assigned.get(field, UNASSIGNED)[0]
+        assigned = self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]
         if timestamp >= assigned:
             self.assigned[field] = assigned, found.name not in REMOVALS
             self.added[field] = later_than(self.added.get(field, []), timestamp)
@@ -144,9 +148,9 @@ cdef class KeyConflicts:
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
         self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
         many = UNFOLDED_MOST if len(self.families) == 1 else REPEATED_MOST
-        if len(self.writes) > many and self.writes[-many][0] > timestamp and not (self.assigned or self.added):
+        if len(self.writes) > many and self.writes[-many][TIMED_WHEN] > timestamp and not (self.assigned or self.added):
             del self.writes[:bisect_right(self.writes, timestamp, key=FIRST)]       # too many to parse again
-        elif self.writes and self.writes[0][0] <= timestamp:
+        elif self.writes and self.writes[0][TIMED_WHEN] <= timestamp:
             later = later_than(self.writes, timestamp)
             self.writes, self.families, self.assigned, self.added = [], set(), {}, {}
             for when, write in later:
@@ -216,14 +220,14 @@ cdef class KeyConflicts:
     cdef list replaced(self, int64_t timestamp, tuple write, int64_t now_ms):
         """An overwrite, and on top of it the concurrent writes that are later."""
         later = later_than(self.writes, timestamp)
-        changes = [one for one in later if changes_expiry(one[1])]
-        deadline = changes[-1][1][DEADLINE] if changes else write[DEADLINE]
+        changes = [one for one in later if changes_expiry(one[TIMED_WRITE])]
+        deadline = changes[-1][TIMED_WRITE][DEADLINE] if changes else write[DEADLINE]
         first = [write]
         if 0 < deadline <= now_ms:
             first, later = [write, *(replayed(changes[-1:]) or ())], survivors_of(later, deadline)
         elif changes:  # no earlier deadline may delete the key on the way
             first = [without_deadline(write)]
-            later = [one for one in later if not changes_expiry(one[1])] + changes[-1:]
+            later = [one for one in later if not changes_expiry(one[TIMED_WRITE])] + changes[-1:]
         again = self.repeated(later)
         if again is None:
             return None
@@ -276,7 +280,7 @@ cdef class KeyConflicts:
     cdef list fields_changed(self, int64_t timestamp, tuple write, Parsed found):
         cdef list kept = [], again = []
         for at, field in enumerate(found.fields):
-            if self.assigned.get(field, UNASSIGNED)[0] > timestamp:
+            if self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN] > timestamp:
                 continue
             kept += found.groups[at]
             if found.meaning.action == "assign" and field in self.added:
@@ -334,7 +338,7 @@ cdef list survivors_of(list writes, deadline):
     """The writes from the first one that has created the key again after that deadline."""
     late = later_than(writes, deadline * 1000 - 1)
     births = (at for at, (_, write) in enumerate(late) if write[DEADLINE] == NEW_KEY or write[KIND] == CREATE)
-    return [one for one in late[next(births, len(late)):] if not changes_expiry(one[1])]
+    return [one for one in late[next(births, len(late)):] if not changes_expiry(one[TIMED_WRITE])]
 
 
 cdef tuple without_deadline(tuple overwrite):
@@ -360,7 +364,7 @@ cdef tuple as_conditional(tuple write):
 
 
 cdef insert_timed(list writes, int64_t timestamp, tuple write):
-    if writes and timestamp < writes[len(writes) - 1][0]:
+    if writes and timestamp < writes[len(writes) - 1][TIMED_WHEN]:
         insort(writes, (timestamp, write), key=FIRST)
     else:
         writes.append((timestamp, write))
@@ -383,7 +387,7 @@ cdef list replayed(list writes):
         elif found.meaning.action == "assign":
             assigned |= dict.fromkeys(found.fields, at)
         elif found.meaning.action == "expire":
-            commands = [without_conditions(write)[3]]
+            commands = [without_conditions(write)[COMMAND]]
         elif found.meaning.action == "append":
             commands = [with_new_id(write, None)[COMMAND]]
         elif found.meaning.action == "pop":

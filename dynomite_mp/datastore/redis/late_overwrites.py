@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import Conflicts
+from dynomite_mp.datastore.interface import WHEN, Conflicts
 from dynomite_mp.datastore.redis.merge import MEANINGS, OTHER, name_of
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.protocol.log.entries import (
@@ -92,13 +92,14 @@ def merge_late(rules: Conflicts, history: Sequence[tuple[int, Write]], now_ms: i
     (timestamp, overwrite), *later = history
     if any(write[KIND] in (OVERWRITE, RELOAD) and when > timestamp for when, write in later):
         return []
-    later = sorted((one for one in later if one[1][KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)), key=itemgetter(0))
+    later = [(when, write) for when, write in later if write[KIND] in (MODIFY, CREATE, RELOAD, ATTEMPT)]
+    later.sort(key=itemgetter(WHEN))
     _, database, keys, _, _, deadline = overwrite
     key, later = split_name(keys[0])[1], list(_resolved(deadline, list(_separated(later))))
     if _is_replaced(overwrite, [write for _, write in later if not _changes_deadline(write)]):
         return []
     if (start := _last_creation(deadline, later)) is not None:
-        first = later[start][1]
+        _, first = later[start]
         if name_of(first) not in STRING_WRITES:  # a replay could change the order of a list or the ids of a stream
             return []
         if first[KIND] == CREATE:

@@ -230,7 +230,7 @@ cdef int wrap_scripts(Plan plan, position, dict functions) except -1:
         words, is_limited = script.words, bool(plan.rules and plan.rules[at])
         command = words[0].lower()
         function = functions.get(words[1].lower()) if command == b"fcall" and words[2].isdigit() else None
-        if function is not None and b"no-writes" not in function[2] and (text := script_of(*function)):
+        if function is not None and b"no-writes" not in function.flags and (text := script_of(*function)):
             command, script.words = b"eval", [b"EVAL", text, *words[2:]]
             words = script.words
         if command == b"eval":

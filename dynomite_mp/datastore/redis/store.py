@@ -303,7 +303,7 @@ class RedisStore:
         for at, (name, database, key) in enumerate(names):
             expiry, dump, *kind = replies[at * len(words) : (at + 1) * len(words)]
             if is_error(dump) and not is_portable:  # the datastore's user may not DUMP
-                return (yield from self.values([one[0] for one in names], True, now_ms))
+                return (yield from self.values([one for one, _, _ in names], True, now_ms))
             if is_error(expiry):
                 raise trouble(expiry)
             end = int(expiry[1:])

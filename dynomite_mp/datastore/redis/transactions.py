@@ -13,7 +13,7 @@ result, so the record is read behind it. A script has no WATCH, so it compares t
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, BeforeMany, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.redis.existing_databases import ExistingDatabases, Step, with_refusals
@@ -88,6 +88,13 @@ NOTE_BYTES_LEAST: Final = 8  # of one call in a script's reply
 EXCHANGE_BYTES: Final = 8 << 20
 
 
+class Counts(NamedTuple):
+    """The datastore's statistics that can explain a missing position."""
+
+    evictions: int
+    flushes: int
+
+
 class Full(Exception):
     """The datastore is out of memory, and has executed nothing."""
 
@@ -125,7 +132,7 @@ class Transactions:
         self.has_successor = False
         self.evicts_record = False  # a policy for keys with deadlines cannot
         # Of evictions and of flushes, from before the record was last seen. None: the datastore cannot evict.
-        self._counts: tuple[int, int] | None = None
+        self._counts: Counts | None = None
 
     def reset(self) -> None:
         """Takes note of a new connection."""
@@ -239,7 +246,7 @@ class Transactions:
                 yield from self._store_again()
                 return True
         self._counts = counts
-        return before is not None and counts is not None and counts[0] not in (0, before[0])
+        return before is not None and counts is not None and counts.evictions not in (0, before.evictions)
 
     def _require_eviction(self) -> Job[None]:
         """Raise unless the record is gone and an eviction explains that. Otherwise the keys may be flushed.
@@ -251,7 +258,7 @@ class Transactions:
             evictions, flushes = yield from self._read_counts()
             (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
             is_spared = b"maxmemory_policy:volatile" in memory and not self.evicts_record
-            if evictions not in (0, self._counts[0]) and flushes == self._counts[1] and not is_spared:
+            if evictions not in (0, self._counts.evictions) and flushes == self._counts.flushes and not is_spared:
                 self.evicts |= b"\nmaxmemory:0\r" not in memory  # otherwise the next check leads to a reload
                 return
         raise DatastoreTrouble("another client has changed or deleted the stored position")
@@ -270,11 +277,12 @@ class Transactions:
     def note_flushes(self, writes: Iterable[Write]) -> None:
         """Count the flushes among writes that this connection has executed, so that only those of others stand out."""
         if self._counts is not None:
-            self._counts = self._counts[0], self._counts[1] + sum(bool(FLUSHING.match(one[COMMAND])) for one in writes)
+            flushes = sum(bool(FLUSHING.match(one[COMMAND])) for one in writes)
+            self._counts = Counts(self._counts.evictions, self._counts.flushes + flushes)
 
-    def _read_counts(self) -> Job[tuple[int, int]]:
+    def _read_counts(self) -> Job[Counts]:
         statistics, calls = yield Exchange(request(b"INFO", b"stats") + request(b"INFO", b"commandstats"), 2)
-        return sum(map(int, EVICTIONS.findall(statistics))), sum(map(int, FLUSHES.findall(calls)))
+        return Counts(sum(map(int, EVICTIONS.findall(statistics))), sum(map(int, FLUSHES.findall(calls))))
 
     def attempt(
         self, steps: Sequence[Step], record: bytes | None, protocol: int, is_stored: bool

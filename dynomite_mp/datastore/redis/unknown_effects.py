@@ -66,7 +66,8 @@ def with_values(
                 kept[at].append(write)
                 continue
             if moved:
-                last |= dict.fromkeys((*write[KEYS], *moved), max(at, swaps[-1][0]))
+                last_swap, _ = swaps[-1]
+                last |= dict.fromkeys((*write[KEYS], *moved), max(at, last_swap))
             else:
                 last |= dict.fromkeys(written_by(write), at)
             if are_merged[at] and write[KIND] not in (RELOAD, EXPECT):

@@ -15,6 +15,9 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 cdef enum:
     KEPT_BYTES_MOST = 65536         # a larger command is not kept for the next call
 
+cdef enum:                          # the fields of a form
+    OF_MEANING, OF_STEP, OF_FIELD_AT, OF_KIND, OF_LABEL, OF_FRACTION_AT
+
 cdef frozenset ZADD_OPTIONS = frozenset({b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"})
 
 
@@ -58,14 +61,16 @@ cdef class WriteParser:
 
     def kind(self, tuple write):
         """See Conflicts.kind."""
-        return "overwrite" if write[KIND] == OVERWRITE else self.form_of(write)[3]
+        return "overwrite" if write[KIND] == OVERWRITE else self.form_of(write)[OF_KIND]
 
     def label(self, tuple write):
         """See Conflicts.label."""
         if write[KIND] != MODIFY:
             return "overwrite" if write[KIND] == OVERWRITE else ""
         cdef tuple form = self.form_of(write)
-        return self.parsed(write).label if form[5] or form is self.zadd or form is self.geoadd else form[4]
+        if form[OF_FRACTION_AT] or form is self.zadd or form is self.geoadd:
+            return self.parsed(write).label
+        return form[OF_LABEL]
 
     cdef tuple form_of(self, tuple write):
         """Reads only the command's name, which costs much less than to divide it."""

@@ -68,9 +68,16 @@ SOURCE: Final = 5
 
 Position = tuple[int, int]
 """Epoch and sequence number of an entry. Elections compare positions."""
+EPOCH: Final = 0
+SEQ: Final = 1
 START: Final[Position] = (0, 0)
 SEQ_BITS: Final = 40
 """Other datacenters know a position as one number, with the epoch above these bits."""
+
+Terms = list[tuple[int, int]]
+"""Each term of a log with its first sequence number, oldest first. They are kept longer than their entries."""
+TERM: Final = 0
+FIRST_SEQ: Final = 1
 
 NO_DEADLINE: Final = -1
 NEW_KEY: Final = -2
@@ -79,7 +86,7 @@ NEW_KEY: Final = -2
 
 class Entry(NamedTuple):
     term: int
-    """The epoch of an elected leader, or a negative random number of an isolated leader."""
+    """The epoch of an elected leader, or the random term of an isolated leader. See messages.role_of."""
     seq: int
     commit: int
     """The highest sequence number that was committed when this entry was made."""
@@ -134,7 +141,7 @@ def unkept(writes: Sequence[Write]) -> Sequence[Write]:
 def reminder_of(write: Write, expired_ms: int = 0) -> Write:
     """Keep a merged write in the log even if it changes nothing here. It may outdate another datacenter's earlier
     write, or take effect after a third datacenter's deletion. `expired_ms`: it is for a value that has expired then."""
-    return CANCELLED, write[DATABASE], write[KEYS], b"", REMINDER + pack((write[KIND], *write[3:])), expired_ms
+    return CANCELLED, write[DATABASE], write[KEYS], b"", REMINDER + pack((write[KIND], *write[COMMAND:])), expired_ms
 
 
 def remembered(write: Write) -> Write:

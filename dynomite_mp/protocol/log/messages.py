@@ -29,6 +29,11 @@ WANT_KEYS: Final = 8  # a datacenter, and keys whose values a repair has found t
 RECALL: Final = 9  # the number and `since` of an earlier write of this origin, whose stored reply is wanted
 UNCONFIRMED: Final = 10  # a datacenter and keys; the reply is what it must AWAIT to have their writes, if anything
 
+# The fields of the payloads
+MERGE_SOURCE, MERGE_OPERATIONS, MERGE_PRESENT = range(3)
+VALUES_SOURCE, VALUES_WRITES, VALUES_TIMESTAMPS = range(3)
+REMOTE_WRITES, REMOTE_PRESENT, REMOTE_ABSENT, REMOTE_SEEN, REMOTE_PAGE, REMOTE_MOVES = range(6)
+
 MOVED: Final = b"\0"
 """The reply to a write whose home is another datacenter."""
 
@@ -39,6 +44,8 @@ AT_EVERY_DATACENTER: Final = 2
 
 Page = tuple[bool, Sequence[Write]]
 """Of a sync from a leader of release 0.3.0: whether it is the last one, and whole values."""
+PAGE_IS_LAST: Final = 0
+PAGE_WRITES: Final = 1
 
 
 class Role(IntEnum):
@@ -53,6 +60,16 @@ class Role(IntEnum):
 def role_of(term: int) -> Role:
     """Return the role with that term. An isolated leader draws a negative one, so that it can never be an epoch."""
     return Role.LEADER if term > 0 else Role.ISOLATED_LEADER if term else Role.FOLLOWER
+
+
+def isolated_term(nonce: int) -> int:
+    """Return the term of an isolated leader that has drawn this positive random number."""
+    return -nonce
+
+
+def is_later_epoch(term: int, other: int) -> bool:
+    """Return whether both terms are of elected leaders, and the first one is later."""
+    return role_of(other) is Role.LEADER and term > other
 
 
 class Contents(IntEnum):
@@ -144,7 +161,7 @@ class Status(NamedTuple):
     leader: str
     """The elected leader that it hears, or itself; empty: none."""
     term: int
-    """Not 0 while it takes requests: its epoch, or negative as an isolated leader."""
+    """Not 0 while it takes requests. It encodes `role`."""
     position: Position
     acknowledged: Position | None
     """No entry that it has ever acknowledged is later than this. None: it does not know."""
@@ -194,6 +211,11 @@ class Status(NamedTuple):
     def role(self) -> Role:
         return role_of(self.term)
 
+    @property
+    def precedence(self) -> tuple[Role, int]:
+        """Of several replicas that claim to lead, the one with the highest precedence is reported as the leader."""
+        return self.role, abs(self.term)
+
 
 class Heartbeat(NamedTuple):
     boot: int
@@ -230,7 +252,7 @@ class Vote(NamedTuple):
 
 
 class Follow(NamedTuple):
-    """Asks the leader for an LogInfo."""
+    """Asks the leader for a LogInfo."""
 
     epoch: int
     number: int

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import Operation, Position, Write, unpack
+from dynomite_mp.protocol.log.entries import SEQ, Operation, Position, Write, unpack
 from dynomite_mp.protocol.log.messages import known
 from dynomite_mp.protocol.log.packing import pack
 
@@ -144,7 +144,7 @@ class Pulled(NamedTuple):
 
     @property
     def seq(self) -> int:
-        return self.position[1] if self.position else 0
+        return self.position[SEQ] if self.position else 0
 
 
 class Declined(NamedTuple):

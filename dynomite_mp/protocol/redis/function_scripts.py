@@ -6,7 +6,7 @@ datastore's own library is unchanged, and the library's variables do not persist
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.redis.replies import elements_of, text_of
 
@@ -29,8 +29,12 @@ CALL: Final = (
 )
 LINES_BEHIND: Final = 2  # the call and the mark
 
-Function = tuple[bytes, bytes, list[bytes]]
-"""The source code of the function's library, the function's name, and its flags."""
+
+class Function(NamedTuple):
+    code: bytes
+    """The source code of its library."""
+    name: bytes
+    flags: list[bytes]
 
 
 def script_of(code: bytes, name: bytes, flags: Sequence[bytes]) -> bytes:
@@ -60,7 +64,7 @@ def functions_in(listed: bytes) -> dict[bytes, Function]:
         code = text_of(library[b"library_code"])
         for row in _rows(library[b"functions"]):
             name = text_of(row[b"name"])
-            found[name.lower()] = code, name, [flag[1:-2] for flag in elements_of(row[b"flags"])]
+            found[name.lower()] = Function(code, name, [flag[1:-2] for flag in elements_of(row[b"flags"])])
     return found
 
 

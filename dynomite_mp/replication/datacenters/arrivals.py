@@ -49,7 +49,15 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, judge
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
-from dynomite_mp.replication.datacenters.marks import Marks, Seen, copied_reply, joined
+from dynomite_mp.replication.datacenters.marks import (
+    WANTED_FORM,
+    WANTED_IS_NEEDED,
+    WANTED_LIFETIME,
+    Marks,
+    Seen,
+    copied_reply,
+    joined,
+)
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
@@ -104,7 +112,7 @@ class Arrivals:
             if whole[KIND] == PUBLISHED:
                 values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
             elif whole[KIND] == WANTED:
-                self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:3])
+                self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
             elif marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
                 merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part)]
             elif len(whole[KEYS]) > 1:
@@ -217,12 +225,12 @@ class Arrivals:
 
     def _take_value_request(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
         window = self._window.keys.get(key)
-        lacks = window is not None and window.awaits_value(entry.seen.get(self._own, 0))
+        is_stale = window is not None and window.awaits_value(entry.seen.get(self._own, 0))
         if place != place_of(self._own):
             return
         if self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)
-        elif is_needed or not (lacks or self._merger.to_want.get(key, (0, False))[1]):
+        elif is_needed or not (is_stale or self._merger.to_want.get(key, (0, False))[WANTED_IS_NEEDED]):
             needed, before = self.to_publish.get(key, (False, OFFER))
             self.to_publish[key] = needed or is_needed, max(before, form)
 
@@ -230,7 +238,8 @@ class Arrivals:
         needed_at, writes, contains, age = fields
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
         if lifetimes.of(key, now).outlasts(theirs, now):
-            self.to_publish[key] = True, max(WHOLE, self.to_publish.get(key, (True, WHOLE))[1])
+            _, form = self.to_publish.get(key, (True, WHOLE))
+            self.to_publish[key] = True, max(WHOLE, form)
             return []
         is_needed = needed_at == place_of(self._own)
         window = self._window.keys.get(key) or KeyWindow()
@@ -277,7 +286,7 @@ class Arrivals:
         kind = self._datastore.conflicts().kind
         latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
         for item in window.items:
-            if item.is_write and (write := remembered(item.write))[0] in (OVERWRITE, MODIFY):
+            if item.is_write and (write := remembered(item.write))[KIND] in (OVERWRITE, MODIFY):
                 own = kind(write)
                 latest[own] = max(item.clock, latest.get(own, 0))
         later = (item for item in items if item.clock >= latest[OVERWRITTEN])
@@ -306,7 +315,8 @@ class Arrivals:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
-            if is_incomplete and key in self.to_publish and not self.to_publish[key][0]:
+            is_needed, _ = self.to_publish.get(key, (True, WHOLE))
+            if is_incomplete and not is_needed:
                 del self.to_publish[key]  # its value would claim the writes that were not merged
         return (yield from self._notes(sender, absent))
 
@@ -330,17 +340,17 @@ class Arrivals:
                 lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE], now)
                 needed_at = sender if is_needed else None
                 writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
-        for key, request in self._merger.to_want.items():
+        for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
-            asked = sender if request[0] in self._absent else request[0]
-            writes.append(wanted(key, (asked, *request[1:]), lifetimes.of(key, self._now_us, key in absent)))
+            asked = sender if place in self._absent else place
+            writes.append(wanted(key, (asked, is_needed, form), lifetimes.of(key, self._now_us, key in absent)))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:
         """The datastore refuses the value in its portable form too, so asking again would never end."""
         window = self._window.keys.get(key)
         requests = [item.write for item in window.items if item.write[KIND] == WANTED] if window is not None else []
-        if key in self._values and requests and unpack(requests[-1][EXPECTED])[2] == PORTABLE:
+        if key in self._values and requests and unpack(requests[-1][EXPECTED])[WANTED_FORM] == PORTABLE:
             self._host.count("log_incomplete_merges")
             return True
         return False

@@ -263,7 +263,7 @@ class CatchUp:
 
     def _departures(self) -> Iterator[tuple[int, int]]:
         origins = self._copy.origins
-        yield from (one for one in rollbacks.stored(self.forks).items() if one[1] > origins.get(one[0], 0))
+        yield from ((one, last) for one, last in rollbacks.stored(self.forks).items() if last > origins.get(one, 0))
         for origin in filter(self._has_gone, remote_origins(origins)):
             clock = max(origins.get(slot(Slot.CLOCK, origin), 0), origins.get(slot(Slot.PAGE, origin), 0))
             sender = self._shippers.get(place_of(origin))
@@ -304,7 +304,7 @@ class CatchUp:
         absent = [member for one in away for member in one.remote.shard.members]
         if self._is_outdated and self._blocked:
             reason = "its keys have no position, so they may be older or newer than those of the other datacenters"
-            sides = {one.remote.datacenter: one.target[0] for one in self._blocked}
+            sides = {one.remote.datacenter: one.target.leader for one in self._blocked}
             choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
             return Diagnosis(reason, (), [*choices, Choice("the deletions that its keys lack", leader=env.me)])
         if self._is_outdated and self._round is None and away:
@@ -317,7 +317,7 @@ class CatchUp:
             return None
         names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
         choices = [
-            Choice(f"writes of {env.datacenter} that {one.remote.datacenter} lacks", leader=one.target[0])
+            Choice(f"writes of {env.datacenter} that {one.remote.datacenter} lacks", leader=one.target.leader)
             for one in self._blocked
         ]
         return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)

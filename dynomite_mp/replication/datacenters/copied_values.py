@@ -92,7 +92,8 @@ def has_lost_write(page: Page, theirs: Marks, own: int) -> bool:
 
 def awaits_result(values: RemoteValues, mine: Seen, place: int) -> bool:
     """Whether the source waits for a value from that place, and has writes that the place has lost."""
-    return is_ahead(values.seen, mine, place) and any(Marks.unpacked(row[2]).supplier == place for row in values.rows)
+    suppliers = (Marks.unpacked(marks).supplier for _, _, marks in values.rows)
+    return is_ahead(values.seen, mine, place) and place in suppliers
 
 
 def is_ahead(vector: Seen, other: Seen, place: int) -> bool:
@@ -156,7 +157,7 @@ def _compare(
         if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
             return Verdict(False, kept)
         kept.contains = seen
-        has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value[0] == own)
+        has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value.origin == own)
         return Verdict(True, kept, publishes=is_wanted or bool(unseen and (value or has_sent)))
     is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
     if not (unnamed or is_doubtful or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
+from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     HOME,
@@ -314,19 +315,20 @@ class Peering:
         """A page waits for the commit of the one before, so that followers keep up."""
         if (page := self.catch_up.next_page) is None or self._copy.commit < self._last_page or not self.origin:
             return False
-        return page[1] is None or self.history.read_some(page[0], page[1], may_skip=False)
+        place, seen = page
+        return seen is None or self.history.read_some(place, seen, may_skip=False)
 
     def merge_page(self, executor: Executor) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
         if not (yield from self.catch_up.try_page(executor)) or (page := self.catch_up.take_page()) is None:
             return None
         if page.mode in (Mode.ADDS, Mode.RELOADS):
-            rows = page.values.rows
-            missing = set((yield from self._copy.datastore.missing([row[0] for row in rows])))
-            page = page._replace(values=page.values._replace(rows=[row for row in rows if row[0] in missing]))
+            missing = set((yield from self._copy.datastore.missing([key for key, _, _ in page.values.rows])))
+            rows = [(key, writes, packed) for key, writes, packed in page.values.rows if key in missing]
+            page = page._replace(values=page.values._replace(rows=rows))
         values, history, marks = page.values, self.history, {}
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
-            keys = (row[0] for row in values.rows)
+            keys = (key for key, _, _ in values.rows)
             marks = dict((yield from history.look_up(page.place, values.seen, keys, floor, is_page=True)))
         if page.mode is Mode.REPLACES:
             given_up = self.catch_up.floors.given_up(page.place)
@@ -335,7 +337,7 @@ class Peering:
         if page.has_history and (forks := self.catch_up.forks):
             while not self._copy.log.index(self._copy.log.last):
                 yield from self._copy.datastore.pause()
-            page = page._replace(forks=forks, indexed=self._positions.marks_of([row[0] for row in values.rows]))
+            page = page._replace(forks=forks, indexed=self._positions.marks_of([key for key, _, _ in values.rows]))
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
@@ -370,11 +372,11 @@ class Peering:
             if held[0].request.protocol <= self._copy.origins.get(origin, 0):
                 self._complete[origin] = held[0].request.number - 1
 
-        def has(position: Sequence[int]) -> bool:
-            origin, place = position[0], place_of(position[0])
+        def has(origin: int, number: int) -> bool:
+            place = place_of(origin)
             is_coming = place in reachable and current.get(place, origin) == origin
-            is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= position[1]
-            return not is_coming or max(self._copy.origins.get(origin, 0), self._complete.get(origin, 0)) >= position[1]
+            is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= number
+            return not is_coming or max(self._copy.origins.get(origin, 0), self._complete.get(origin, 0)) >= number
 
         ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one.request.payload)], []
         self._awaiting = [one for one in self._awaiting if not has(one.request.payload)]
@@ -386,24 +388,24 @@ class Peering:
             while held and room > 0 and self._may_merge(origin, held[0].request, mine, has):
                 ready.append(held.popleft())
                 self._released[origin] = ready[-1].request.number
-                room -= len(ready[-1].request.payload[0])
+                room -= len(ready[-1].request.payload[messages.REMOTE_WRITES])
             if not held:
                 del self._held[origin]
         return ready
 
-    def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[Sequence[int]], bool]) -> bool:
+    def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[int, int], bool]) -> bool:
         if request.number <= self._copy.origins.get(origin, 0):
             return True
-        if request.payload[5] and not self.flushes.hear(request.payload[5]):
+        if (moves := request.payload[messages.REMOTE_MOVES]) and not self.flushes.hear(moves):
             return False
         if self.catch_up.replaces(origin, request.number):
             return False
         seen = self._vector(origin, request)
-        return all(has(one) for one in seen.items() if one[0] != origin and one[1] > mine.get(one[0], 0))
+        return all(has(one, last) for one, last in seen.items() if one != origin and last > mine.get(one, 0))
 
     def _vector(self, origin: int, request: Request) -> Seen:
         place = place_of(origin)
-        return {**self._positions.shared(place, request.payload[3], place), origin: request.number}
+        return {**self._positions.shared(place, request.payload[messages.REMOTE_SEEN], place), origin: request.number}
 
     def has_read_log(self, origin: int, request: Request) -> bool:
         return not _has_writes(request) or self.history.read_some(place_of(origin), self._vector(origin, request))
@@ -435,7 +437,7 @@ class Peering:
         writes = self.flushes.surviving(writes, clock, moves, self._by_place[place].status)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
-        keys = (key for write in (page[1] if page else writes) for key in write[KEYS])
+        keys = (key for write in (page[messages.PAGE_WRITES] if page else writes) for key in write[KEYS])
         floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
         marks = yield from self.history.look_up(place, vector, keys, floor)
         marked = {one for own in marks.values() for one in own.writes} - {self._positions.origin}
@@ -457,8 +459,8 @@ class Peering:
     def value_requests(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
-        lacking = Lifetime.worst()
-        return [wanted(key, (place, True, WHOLE), lacking) for key in keys for place, owns in owners if owns(key)]
+        worst = Lifetime.worst()
+        return [wanted(key, (place, True, WHOLE), worst) for key in keys for place, owns in owners if owns(key)]
 
     def repeated_requests(self) -> list[Write]:
         copy = self._copy
@@ -495,4 +497,4 @@ class Peering:
 
 
 def _has_writes(request: Request) -> bool:
-    return bool(request.payload[0]) or request.payload[4] is not None
+    return bool(request.payload[messages.REMOTE_WRITES]) or request.payload[messages.REMOTE_PAGE] is not None

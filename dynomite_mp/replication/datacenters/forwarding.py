@@ -29,7 +29,7 @@ from dynomite_mp.protocol.log.messages import (
     RemoteStatus,
     known,
 )
-from dynomite_mp.replication.datacenters.homes import STREAMS, Homes, moves_in
+from dynomite_mp.replication.datacenters.homes import RULE, STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
@@ -92,7 +92,7 @@ class Forwarding:
         """Return whether a write runs in another datacenter than a DEL of its key would."""
         found = self.homes.rule_of(command)
         usual = self.homes.first if level == AT_EVERY_DATACENTER else self._env.datacenter
-        return found is not None and found[0] == STREAMS and self.homes.home_of(*found, self.moves) != usual
+        return found is not None and found[RULE] == STREAMS and self.homes.home_of(*found, self.moves) != usual
 
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
         """Returns whether one datacenter orders the write, and it is on its way there."""
@@ -112,7 +112,7 @@ class Forwarding:
         keys = self._commands.keys_of(pending.payload)
         for one, owns in self._remote:
             if datacenter_of(one.shard.members[0]) == home and all(map(owns, keys)):
-                if keys and (found is None or found[0] == STREAMS):
+                if keys and (found is None or found[RULE] == STREAMS):
                     self._send_behind_local_writes(Outgoing(pending, list(dict.fromkeys(keys)), one), home)
                 else:
                     one.enqueue(pending)
@@ -250,7 +250,8 @@ class Forwarding:
                 then = partial(self._on_part, asker, merged, replies, at)
                 part = Pending(READ, pending.level, pending.protocol, command, deadline_ms=pending.deadline_ms)
                 part.then = then
-                led[group][0].enqueue(part)
+                coordinator, _ = led[group]
+                coordinator.enqueue(part)
         return True
 
     def _on_part(
@@ -263,7 +264,10 @@ class Forwarding:
 
     def _drop_answered(self) -> None:
         writes = self._failed_over
-        while writes and not (writes[0][0].leader and writes[0][1].askers):
+        while writes:
+            coordinator, pending = writes[0]
+            if coordinator.leader and pending.askers:
+                return
             writes.popleft()
 
     def fail_back(self) -> list[Pending]:

@@ -16,6 +16,7 @@ from dynomite_mp.replication.datacenters.origins import LOG_BITS, RemoteShard, o
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard
 
+RULE: Final = 0  # a field of the result of `rule_of`
 STREAMS: Final = "streams"
 """The rule for commands that write a stream. Its ids must rise, so only one datacenter can give them."""
 NAME_BITS: Final = 32

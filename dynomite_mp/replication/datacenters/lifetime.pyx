@@ -32,8 +32,8 @@ cdef class Lifetime:
     @staticmethod
     def unpacked(packed):
         cdef Lifetime new = Lifetime.__new__(Lifetime)
-        new.created, new.complete_since, new.cleared, new.changed, new.deadline, new.first_deadline = packed[:6]
-        new.has_no_deadline = packed[6]
+        (new.created, new.complete_since, new.cleared, new.changed, new.deadline, new.first_deadline,
+         new.has_no_deadline) = packed[:7]
         return new
 
     @staticmethod

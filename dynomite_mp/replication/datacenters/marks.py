@@ -34,6 +34,11 @@ OWN: Final = 0
 Seen = dict[int, int]
 """A version vector: the highest merged number of each origin."""
 
+# The fields of the reply of an operation with whole values. Only `copied_reply` adds the last two.
+VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
+# The fields of the content of a WANTED write. That of a PUBLISHED write has its lifetime at the same place.
+WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
+
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
     return all(seen.get(origin, 0) >= number for origin, number in other.items())
@@ -51,11 +56,17 @@ class Mark(NamedTuple):
     """The clock of the origin's last overwrite."""
 
 
+class ValueMark(NamedTuple):
+    origin: int
+    number: int
+    clock: int
+
+
 @dataclass(slots=True)
 class Marks:
     writes: dict[int, Mark] = field(default_factory=dict)
-    value: tuple[int, int, int] | None = None
-    """Origin, number and clock of the last whole value that a datacenter has sent after a conflict."""
+    value: ValueMark | None = None
+    """The last whole value that a datacenter has sent after a conflict."""
     request: int = 0
     """The number of the entry that has asked for the whole value, if nothing has happened to the key since."""
     contains: Seen = field(default_factory=dict)
@@ -72,8 +83,8 @@ class Marks:
     def unpacked(packed: bytes) -> "Marks":
         if not packed:
             return Marks()
-        writes, *others = unpack(packed)
-        return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, *others)
+        writes, value, *others = unpack(packed)
+        return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, value and ValueMark(*value), *others)
 
     def add(self, origin: int, mark: Mark) -> None:
         self.writes[origin] = Mark(*map(max, mark, self.writes[origin])) if origin in self.writes else mark
@@ -91,15 +102,15 @@ class Marks:
     def join(self, other: "Marks") -> None:
         for origin, mark in other.writes.items():
             self.add(origin, mark)
-        if other.value and (not self.value or other.value[2] > self.value[2]):
+        if other.value and (not self.value or other.value.clock > self.value.clock):
             self.value = other.value
         self.contains = joined(self.contains, other.contains)
 
     def resolved(self, origin_of: Callable[[int], int]) -> "Marks":
         if own := self.writes.pop(OWN, None):
             self.add(origin_of(own.number), own)
-        if self.value and self.value[0] == OWN:
-            self.value = origin_of(self.value[1]), *self.value[1:]
+        if self.value and self.value.origin == OWN:
+            self.value = self.value._replace(origin=origin_of(self.value.number))
         self.writes.pop(OWN, None)  # it is from before the shard lost its position
         return self
 
@@ -108,7 +119,7 @@ class Marks:
 
     def unseen_value(self, seen: Mapping[int, int]) -> int:
         """Return the clock of the whole value if that vector does not have it, and otherwise 0."""
-        return self.value[2] if self.value and self.value[1] > seen.get(self.value[0], 0) else 0
+        return self.value.clock if self.value and self.value.number > seen.get(self.value.origin, 0) else 0
 
 
 def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
@@ -121,7 +132,7 @@ def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     operations = [operation for entry in entries for operation in entry.operations]
     keys = {key for operation in operations for write in operation[WRITES] for key in write[KEYS]}
     replies = (unpack(one[REPLY]) for one in operations if one[SOURCE] == FROM_REMOTE_VALUE and one[REPLY])
-    return keys | {fields[2] for fields in replies if fields[3:] and fields[3]}
+    return keys | {fields[VALUE_KEY] for fields in replies if fields[VALUE_MARKS:] and fields[VALUE_MARKS]}
 
 
 def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> set[bytes]:
@@ -129,11 +140,11 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
     changed: set[bytes] = set()
     for origin, number, clock, reply, writes, source in entry.operations:
         fields: Any = unpack(reply) if source == FROM_REMOTE_VALUE and reply else ()
-        if fields[2:]:
-            if fields[3]:
-                changed.add(fields[2])
-                marks[fields[2]].join(Marks.unpacked(fields[3]))
-                marks[fields[2]].request = 0
+        if fields[VALUE_KEY:]:
+            if fields[VALUE_MARKS]:
+                changed.add(fields[VALUE_KEY])
+                marks[fields[VALUE_KEY]].join(Marks.unpacked(fields[VALUE_MARKS]))
+                marks[fields[VALUE_KEY]].request = 0
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number, clock = OWN, own_number, entry.clock
@@ -146,7 +157,8 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
                     own.supplier = place if is_needed else own.supplier if own.request else 0
                 own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
                 if fields or kind in (PUBLISHED, RESTATE):
-                    own.value, own.contains = (origin, number, clock), fields[0] if fields else own.contains
+                    own.value = ValueMark(origin, number, clock)
+                    own.contains = fields[VALUE_CONTAINS] if fields else own.contains
                 elif kind != WANTED:
                     own.add(origin, Mark(number, clock, clock if kind == OVERWRITE else 0))
     return changed

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, ORIGIN, OVERWRITE, WANTED, Entry, unpack
+from dynomite_mp.replication.datacenters.marks import WANTED_IS_NEEDED, WANTED_PLACE
 
 STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
 ROW_BYTES: Final = 16
@@ -41,8 +42,8 @@ class MissingValues:
             return
         for _, _, _, _, writes, source in entry.operations:
             for kind, _, keys, _, content, _ in writes:
-                if kind == WANTED and (request := unpack(content))[1]:
-                    self.add(keys[0], request[0], entry.seq)
+                if kind == WANTED and (request := unpack(content))[WANTED_IS_NEEDED]:
+                    self.add(keys[0], request[WANTED_PLACE], entry.seq)
                 elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT)):
                     self.remove(keys)
 

@@ -60,7 +60,8 @@ def followed(theirs: Mapping[int, int], place: int, since: Collection[int]) -> i
     """Return a source's position in the last log that the shard has lost, or 0. `since` are the later origins."""
     lost = (one for one in remote_origins(theirs) if place_of(one) == place and one not in since)
     positions = ((theirs.get(slot(Slot.CLOCK, one), 0), theirs[one]) for one in lost)
-    return max((one for one in positions if one[1] and not is_base(one[1])), default=(0, 0))[1]
+    _, latest = max(((clock, number) for clock, number in positions if number and not is_base(number)), default=(0, 0))
+    return latest
 
 
 def has_held_writes(theirs: Mapping[int, int], place: int, own: Mapping[int, int], since: Collection[int]) -> bool:

@@ -14,7 +14,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, Entry, entry_of
+from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
     BASE_LEAST,
@@ -51,8 +51,9 @@ class Positions:
             for place, one in self.remote.items()
         }
         self._owns = {place: env.host.keys_in(one.shard) for place, one in self.remote.items()}
-        self._floor: tuple[object, Seen] = None, {}
-        self._first = -1, 0
+        self._floor: Seen = {}
+        self._floor_key: object = None  # `_floor` and `_first` are cached while their keys stay the same
+        self._first_key, self._first = -1, 0
 
     def owners(self, key: bytes) -> list[int]:
         """Return the places of the key in the other datacenters."""
@@ -82,7 +83,8 @@ class Positions:
             return self.origin
         origins = self._copy.origins
         ends = ((origins.get(slot(Slot.END, one), 0), one) for one in remote_origins(origins))
-        return min((one for one in ends if one[0] >= seq > 0), default=(0, 0))[1]
+        _, origin = min(((end, one) for end, one in ends if end >= seq > 0), default=(0, 0))
+        return origin
 
     def renewed(self, fork: int) -> dict[int, int]:
         """Return the origins that give the entries behind `fork` a new origin."""
@@ -119,7 +121,7 @@ class Positions:
     def _fork_before(self, number: int, clock: int) -> int | None:
         log = self._copy.log
         seq = seq_of(log, number)
-        if seq < log.first and (not log.terms or seq < log.terms[0][1]):
+        if seq < log.first and (not log.terms or seq < log.terms[0][FIRST_SEQ]):
             return None
         if not number or (log.number_of(seq) == number and not (clock and self._clock_at(seq) not in (0, clock))):
             return None
@@ -161,7 +163,7 @@ class Positions:
             (owns, {one: last for one, last in self.shared(place, origins).items() if last > origins[one]})
             for place, owns in self._owns.items()
         )
-        return [one for one in ahead if one[1]]
+        return [(owns, vector) for owns, vector in ahead if vector]
 
     def now(self, place: int) -> Seen:
         return {**self.shared(place, self._copy.origins), self.origin: self._copy.log.number_of(self._copy.log.last)}
@@ -196,9 +198,9 @@ class Positions:
     def first(self) -> int:
         """See RemoteStatus. Dropped entries count only if they had writes for other datacenters."""
         log = self._copy.log
-        if self._first[0] != log.first:
-            self._first = log.first, self._written(self._seen_at(log.first - 1), log.first - 1)
-        return self._first[1] if self._first[1] & SEQ_MASK > self.start else 0
+        if self._first_key != log.first:
+            self._first_key, self._first = log.first, self._written(self._seen_at(log.first - 1), log.first - 1)
+        return self._first if self._first & SEQ_MASK > self.start else 0
 
     def _written(self, following: Seen, seq: int) -> int:
         """`following` is Entry.seen of the next entry."""
@@ -224,11 +226,11 @@ class Positions:
     def _seen_at_floor(self) -> Seen:
         log = self._copy.log
         after = log.known_after
-        if self._floor[0] != (after, self.origin):
+        if self._floor_key != (after, self.origin):
             row = log.changes.get([FLOOR_KEY]).get(FLOOR_KEY) if after + 1 < log.first else None
             seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
-            self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
-        return self._floor[1]
+            self._floor_key, self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
+        return self._floor
 
     @property
     def has_lost_marks(self) -> bool:

@@ -35,12 +35,12 @@ def positions_of_key(forks: Mapping[int, int], theirs: Marks, ours: Marks) -> Se
     """Return the positions that replace the shard's for one key. The side with an origin's later write is ahead."""
     found = {}
     for origin, fork in forks.items():
-        if lead := _last_clock(theirs, origin, fork) - _last_clock(ours, origin, fork):
-            found[origin] = fork if lead > 0 else UNLIMITED
+        if ahead_us := _last_clock(theirs, origin, fork) - _last_clock(ours, origin, fork):
+            found[origin] = fork if ahead_us > 0 else UNLIMITED
     return found
 
 
 def _last_clock(marks: Marks, origin: int, fork: int) -> int:
     write = marks.writes.get(origin)
-    value = marks.unseen_value({origin: fork}) if marks.value and marks.value[0] == origin else 0
+    value = marks.unseen_value({origin: fork}) if marks.value and marks.value.origin == origin else 0
     return max(value, write.clock if write and write.number > fork else 0)

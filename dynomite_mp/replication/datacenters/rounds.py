@@ -97,7 +97,7 @@ class Round:
 
     def page_of_keys(self, source: Shipper, values: RemoteValues, *, is_last: bool) -> Page:
         """Return a page of Mode.RELOADS. It has no values, so it claims no writes."""
-        origin = source.incarnation[0]
+        origin = source.incarnation.origin
         origins = {origin: 0, **(self.notices if is_last else {})}
         return Page(source.remote.place, origin, values, self.mode, {}, True, False, origins, is_last=is_last)
 

@@ -5,7 +5,7 @@ If the log no longer reaches back that far, or if the receiver is empty, it wait
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import owned_writes
 from dynomite_mp.protocol.log.entries import (
@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
     is_kept,
 )
-from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, RemoteStatus, Replies, known
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, REMOTE_WRITES, RemoteStatus, Replies, known
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
@@ -38,6 +38,23 @@ from dynomite_mp.replication.log.stream import Pending, Stream
 IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MOST = 256 << 10, 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
 PATIENCE_SILENCES: Final = 2
+STATUS_ORIGIN: Final = RemoteStatus._fields.index("origin")
+
+
+class Target(NamedTuple):
+    leader: str
+    term: int
+
+
+class Incarnation(NamedTuple):
+    origin: int
+    boot: int
+
+
+class Lag(NamedTuple):
+    entries: int
+    in_flight_bytes: int
+    age_ms: int
 
 
 class Shipper:
@@ -50,8 +67,8 @@ class Shipper:
         self.remote = remote
         self._owns = None if remote.shard.ranges == shard.ranges else env.host.keys_in(remote.shard)
         self.status: RemoteStatus | None = None  # of the receiver, while it is reachable
-        self.target = "", 0
-        self.incarnation = 0, 0  # the receiver's origin and boot; after a loss of data, it uses its epochs again
+        self.target = Target("", 0)
+        self.incarnation = Incarnation(0, 0)  # of the receiver; after a loss of data, it uses its epochs again
         self._previous = 0  # the number of the last entry that the receiver has or gets
         self._stream: Stream | None = None
         self._cursor = copy.log.first - 1  # the last entry that was read
@@ -77,13 +94,12 @@ class Shipper:
     def has_unsent(self) -> bool:
         return self.status is not None and self._stream is not None and self._cursor < self._copy.commit
 
-    def lag(self) -> tuple[int, int, int]:
-        """In entries, in bytes on their way, and in milliseconds."""
+    def lag(self) -> Lag:
         entries = max(self._copy.commit - self.confirmed, 0)
         if self._stream is not None and self._stream.sent:
             oldest_us = next(iter(self._stream.sent.values())).timestamp
-            return entries, self._in_flight_bytes, max(self._env.host.wall_us() - oldest_us, 0) // 1000
-        return entries, 0, int(self._env.now_ms - self._current_ms) if entries else 0
+            return Lag(entries, self._in_flight_bytes, max(self._env.host.wall_us() - oldest_us, 0) // 1000)
+        return Lag(entries, 0, int(self._env.now_ms - self._current_ms) if entries else 0)
 
     @property
     def is_current(self) -> bool:
@@ -95,11 +111,12 @@ class Shipper:
     def find_receiver(self) -> None:
         members = self.remote.shard.members
         statuses = {one: self._env.peers.status_of(one, self.remote.shard.name) for one in members}
-        leading = {one: status for one, status in statuses.items() if status and status.remote and status.remote[0]}
+        leading = {one: own for one, own in statuses.items() if own and own.remote and own.remote[STATUS_ORIGIN]}
         leader = max(leading, key=lambda one: leading[one].term, default="")
         self.status = known(RemoteStatus, leading[leader].remote or ()) if leader else None
         if self.status:
-            found = (leader, leading[leader].term), (self.status.origin, self._env.peers.all[leader].newest[0])
+            boot = self._env.peers.all[leader].newest_boot
+            found = Target(leader, leading[leader].term), Incarnation(self.status.origin, boot)
             if found != (self.target, self.incarnation):
                 (self.target, self.incarnation), self._stream = found, None
         if self._stream is not None:
@@ -128,7 +145,7 @@ class Shipper:
     def _done(self, pending: Pending, _reply: bytes | None) -> None:
         self._in_flight_bytes -= pending.size_bytes
         self._room_bytes = min(self._room_bytes + pending.size_bytes, IN_FLIGHT_BYTES_MOST)
-        self.sent += len(pending.payload[0])
+        self.sent += len(pending.payload[REMOTE_WRITES])
 
     def tick(self) -> None:
         if self.confirmed >= self._copy.commit:

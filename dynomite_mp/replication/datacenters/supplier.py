@@ -63,8 +63,12 @@ class Supplier:
         return None
 
     def on_commit(self) -> None:
-        while self._uncommitted and self._uncommitted[0][0] <= self._copy.commit:
-            self._env.send(*self._uncommitted.popleft()[1:])
+        while self._uncommitted:
+            seq, member, shard, values = self._uncommitted[0]
+            if seq > self._copy.commit:
+                return
+            self._uncommitted.popleft()
+            self._env.send(member, shard, values)
 
     def _read(self, scan: Scan, clock: int) -> Job[None]:
         env, copy, positions, fetch = self._env, self._copy, self._positions, scan.fetch

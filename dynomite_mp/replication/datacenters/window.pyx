@@ -13,7 +13,9 @@ from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
 
 from collections import deque
 
-from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.datacenters.marks import (
+    VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, Marks,
+)
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND, MODIFY,
@@ -32,6 +34,9 @@ cdef enum:
 
 cdef enum:                          # where a write comes from
     OWN, MERGED, VALUE, COPIED
+
+cdef enum:                          # the first fields of a note
+    NOTE_SEQ, NOTE_ORIGIN, NOTE_NUMBER, NOTE_CLOCK, NOTE_NOW, NOTE_WRITE, NOTE_SOURCE
 
 cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED})
 
@@ -137,7 +142,7 @@ cdef class KeyWindow:
         cdef list found = []
         for item in self.items:
             if item.origin == own and item.number > seen and item.write[KIND] == WANTED:
-                found.append(unpack(item.write[EXPECTED])[:3])
+                found.append(unpack(item.write[EXPECTED])[:WANTED_LIFETIME])
         return found
 
     def awaits_value(self, int64_t seen):
@@ -185,19 +190,18 @@ cdef class Window:
         cdef dict present = entry.present
         cdef int source
         cdef tuple write
-        for operation in entry.operations:
-            reply, writes, kind = operation[3:]
+        for origin, number, timestamp, reply, writes, kind in entry.operations:
             source = VALUE if kind == FROM_REMOTE_VALUE else MERGED if kind == FROM_REMOTE else OWN
-            origin, number, clock = (own, own_number, now) if source == OWN else operation[:3]
-            if source == VALUE and len(fields := unpack(reply)) > 2:
-                if fields[3]:
-                    write = writes[0] if writes else (EXPECT, 0, (fields[2],), b"", b"", 0)
-                    self.take(fields[2], (seq, 0, 0, clock, now, write, COPIED, reply, 0))
+            origin, number, clock = (own, own_number, now) if source == OWN else (origin, number, timestamp)
+            if source == VALUE and len(fields := unpack(reply)) > VALUE_KEY:
+                if fields[VALUE_MARKS]:
+                    write = writes[0] if writes else (EXPECT, 0, (fields[VALUE_KEY],), b"", b"", 0)
+                    self.take(fields[VALUE_KEY], (seq, 0, 0, clock, now, write, COPIED, reply, 0))
                 continue
             for write in self.divided(writes):
                 write = marked(write, absent) if absent and source == OWN else write
                 if not write[KEYS] and (rules := self.copy.datastore.flush_rules):
-                    self.last_flush = max(self.last_flush or (), (operation[2], rules.flush_except(())))
+                    self.last_flush = max(self.last_flush or (), (timestamp, rules.flush_except(())))
                 for key in write[KEYS]:
                     found = 0
                     if source != VALUE and write[KIND] < PUBLISHED:
@@ -207,8 +211,8 @@ cdef class Window:
         self.until = seq
 
     cdef int take(self, bytes key, tuple note) except -1:
-        cdef tuple write = note[5]
-        cdef int source = note[6]
+        cdef tuple write = note[NOTE_WRITE]
+        cdef int source = note[NOTE_SOURCE]
         if self.scratch is not None:
             kind = NoteKind.WRITE
             if source == COPIED or (source == VALUE and write[KIND] == OVERWRITE):
@@ -219,7 +223,7 @@ cdef class Window:
                 kind = NoteKind.VALUE_REQUEST
             elif write[KIND] == OVERWRITE:
                 kind = NoteKind.OVERWRITE
-            self.unwritten.append((key, kind, note[0], note[3], pack(note)))
+            self.unwritten.append((key, kind, note[NOTE_SEQ], note[NOTE_CLOCK], pack(note)))
         if self.scratch is None or key in self.loaded:
             self.apply(key, note)
         return 0
@@ -238,7 +242,8 @@ cdef class Window:
         if window is None:
             return 0
         if source >= VALUE or write[KIND] >= PUBLISHED:
-            window.lifetime = Lifetime.unpacked(unpack(reply)[1] if source >= VALUE else unpack(write[EXPECTED])[3])
+            packed = unpack(reply)[VALUE_LIFETIME] if source >= VALUE else unpack(write[EXPECTED])[WANTED_LIFETIME]
+            window.lifetime = Lifetime.unpacked(packed)
         else:
             if found < 0:
                 window.lifetime.note_absent(now)
@@ -252,7 +257,7 @@ cdef class Window:
     cdef KeyWindow note_copied(self, Item item, reply):
         item.is_write = False
         cdef KeyWindow window = self.add(item)
-        window.marks = Marks.unpacked(unpack(reply)[3])
+        window.marks = Marks.unpacked(unpack(reply)[VALUE_MARKS])
         window.contains, window.wanted, window.was_needed = window.marks.contains, 0, False
         self.has_marks = True
         return window
@@ -312,7 +317,7 @@ cdef class Window:
         if kind == PUBLISHED or kind == RESTATE:
             note_value(window, item)
         elif kind == WANTED:
-            window.wanted, window.was_needed = item.number, unpack(item.write[EXPECTED])[1]
+            window.wanted, window.was_needed = item.number, unpack(item.write[EXPECTED])[WANTED_IS_NEEDED]
         return window
 
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
@@ -323,7 +328,7 @@ cdef class Window:
             item.is_write = False
             window = self.add(item)
             note_value(window, item)
-            window.contains = unpack(reply)[0]
+            window.contains = unpack(reply)[VALUE_CONTAINS]
             return window
         if not is_value and (self.has_third or kind == CANCELLED):
             item.label = self.label_of(item.write)

@@ -33,10 +33,12 @@ from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
     BLIND,
     MERGE,
+    MERGE_SOURCE,
     MOVE_HOME,
     MOVED,
     RECALL,
     REMOTE,
+    REMOTE_WRITES,
     UNCONFIRMED,
     VALUES,
     WANT_KEYS,
@@ -360,7 +362,8 @@ class Batches:
             batch.add(self._executor.prepare_writes(writes), origin, request.number, request.timestamp, reply, source)
         if batch.arrivals is not None:  # so that a restart publishes them too
             batch.journal.update(batch.arrivals.to_publish)
-        batch.remote_writes += len(request.payload[0]) + (self._exchange.history.loaded - loaded) // LOADED_PER_WRITE
+        batch.remote_writes += len(request.payload[REMOTE_WRITES])
+        batch.remote_writes += (self._exchange.history.loaded - loaded) // LOADED_PER_WRITE
         batch.origins[origin] = request.number
 
     def remote_entry(self) -> Job[Batch] | None:
@@ -453,7 +456,7 @@ class Batches:
             failed = [key for work in batch.works[first:end] for key in work.failed]
             if request.kind == MERGE:
                 reply = pack([*batch.wanted[request.number], *failed])
-                operations.append((asked.origin, request.number, 0, reply, (), request.payload[0]))
+                operations.append((asked.origin, request.number, 0, reply, (), request.payload[MERGE_SOURCE]))
             elif request.kind == VALUES and failed:
                 reply = pack((yield from self._copy.datastore.missing(failed)))
             batch.answers.append(Answer(asked, request.level, reply))

@@ -17,7 +17,7 @@ Invariants:
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import KEYS
+from dynomite_mp.protocol.log.entries import KEYS, SEQ
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
@@ -305,7 +305,7 @@ class Coordinator:
         if self.forwarding is not None and status.remote:
             self.forwarding.note_status(known(RemoteStatus, status.remote))
         self._leaderless_ms = None
-        self._since = status.commit[1]
+        self._since = status.commit[SEQ]
         for pending in stream.stuck_elsewhere(leader):
             self._give_up(pending, "outcome_unknown")
         if status.may_repeat and status.term != self._term:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.entries import SEQ, START
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, Status
 from dynomite_mp.replication.log.election import awaited, best, is_new, newer
 from dynomite_mp.replication.log.shards import Shard
@@ -77,4 +77,4 @@ def _given_up(status: Status) -> str:
         return "the keys that its unfinished sync has not copied; they stay missing or stale"
     if status.remains:
         return "the writes that its keys, which are of unknown age, do not have"
-    return f"the writes behind its entry {status.position[1]}" if status.position[1] else "all keys; it is empty"
+    return f"the writes behind its entry {status.position[SEQ]}" if status.position[SEQ] else "all keys; it is empty"

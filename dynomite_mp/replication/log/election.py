@@ -113,7 +113,7 @@ def current_decision(
     rivals = [decision.lost for decision in decisions if decision.serial == newest.serial]
     lost = tuple(one for one in newest.lost if one not in back and all(one in rival for rival in rivals))
     leader = "" if any(status.role is Role.LEADER for status in heard.values()) else newest.leader
-    return newest if (lost, leader) == newest[1:] else Decision(newest.serial + 1, lost, leader)
+    return newest if (lost, leader) == (newest.lost, newest.leader) else Decision(newest.serial + 1, lost, leader)
 
 
 def is_new(status: Status) -> bool:

@@ -18,7 +18,9 @@ from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     COMMAND,
+    EPOCH,
     EXPECT,
+    FIRST_SEQ,
     KEYS,
     KIND,
     MODIFY,
@@ -33,12 +35,14 @@ from dynomite_mp.protocol.log.entries import (
     SEQ_BITS,
     SOURCE,
     START,
+    TERM,
     TIMESTAMP,
     WANTED,
     WRITES,
     Entry,
     Operation,
     Position,
+    Terms,
     Write,
     entry_of,
     unkept,
@@ -54,9 +58,6 @@ from dynomite_mp.replication.log.restated_overwrites import BLIND_REPLY as BLIND
 from dynomite_mp.replication.log.restated_overwrites import Overwritten, in_reply, restated_in
 
 log = logging.getLogger("dynomite_mp.io")
-
-Terms = list[tuple[int, int]]
-"""Each term with its first sequence number, oldest first. They are kept longer than their entries."""
 
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
@@ -200,7 +201,8 @@ class EntryLog:
             found: Terms = []
             while seq <= self.last:
                 found.append((term_of(seq), seq))
-                seq += bisect_left(range(seq, self.last + 1), True, 1, key=lambda one: term_of(one) != found[-1][0])
+                rest = range(seq, self.last + 1)
+                seq += bisect_left(rest, True, 1, key=lambda one: term_of(one) != found[-1][TERM])
             if first == self.first:  # else a damaged entry has shortened the log meanwhile
                 break
         if found:
@@ -216,7 +218,7 @@ class EntryLog:
 
     @property
     def term(self) -> int:
-        return self.terms[-1][0] if self.terms else 0
+        return self.terms[-1][TERM] if self.terms else 0
 
     def term_at(self, seq: int) -> int:
         for term, first in reversed(self.terms):
@@ -239,7 +241,7 @@ class EntryLog:
 
     def number_of(self, seq: int) -> int:
         """Return the entry's number for other datacenters. It rises even if a sequence number is used again."""
-        return self.position_at(seq)[0] << SEQ_BITS | seq
+        return self.position_at(seq)[EPOCH] << SEQ_BITS | seq
 
     def common(self, terms: Sequence[tuple[int, int]], last: int) -> int:
         """The last entry that this log shares with another."""
@@ -252,9 +254,10 @@ class EntryLog:
 
     def append(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> None:
         assert entries[0].seq == self.last + 1 and entries[-1].seq == self.last + len(entries)
+        assert len(entries) == len(packed)
         terms = self.terms
         for entry in entries:
-            if not terms or entry.term != terms[-1][0]:
+            if not terms or entry.term != terms[-1][TERM]:
                 terms = [*terms, (entry.term, entry.seq)]
         if terms is not self.terms:
             self._save(terms)
@@ -278,7 +281,8 @@ class EntryLog:
         return next((one.clock for one in entries if role_of(one.term) is Role.LEADER and one.clock), 0)
 
     def truncate(self, last: int) -> None:
-        if self.changes.span[1] > last:
+        assert last <= self.last
+        if self.changes.span.through > last:
             self.changes.reset(0)
         self._cut(self._records.truncate, last)
         self.terms = [(term, first) for term, first in self.terms if first <= last]
@@ -293,7 +297,7 @@ class EntryLog:
         """Drop all entries, and skip one of that term, which stands for unknown writes of any key. Those writes were
         never acknowledged, so they get no timestamp, and no late write loses to them."""
         seq, flush = self.last + 1, self.changes.get([ALL_KEYS]).get(ALL_KEYS)
-        if keeps_table and self.changes.span[1] == self.last:
+        if keeps_table and self.changes.span.through == self.last:
             rows = {ALL_KEYS: Change(seq, flush.timestamp if flush else 0)}
             self.changes.add(seq, rows | ({REBASE_KEY: Change(seq, 0)} if has_remote else {}))
         else:
@@ -322,7 +326,7 @@ class EntryLog:
             self.changes.reset(0)
         terms = self.terms
         oldest = min(self.first, after if after < through else UNLIMITED)
-        while len(terms) > TERMS_KEPT and terms[1][1] < oldest and Role.LEADER in map(role_of, dict(terms[1:])):
+        while len(terms) > TERMS_KEPT and terms[1][FIRST_SEQ] < oldest and Role.LEADER in map(role_of, dict(terms[1:])):
             del terms[0]
 
     def compact(self) -> None:
@@ -342,21 +346,22 @@ class EntryLog:
         changes = self.changes
         if until < self.first:
             return True
-        if changes.span[1] < self.first - 1 or changes.span[1] > self.last:
+        if changes.span.through < self.first - 1 or changes.span.through > self.last:
             changes.reset(self.first - 1)
         elif changes.size_bytes > self._table_bytes:
             log.error("the table of changed keys exceeds hint_log_bytes_max, and starts anew")
-            changes.reset(changes.span[1])
-        if changes.span[1] < until and (page := [entry_of(one) for one in self.read(changes.span[1] + 1)]):
+            changes.reset(changes.span.through)
+        if changes.span.through < until and (page := [entry_of(one) for one in self.read(changes.span.through + 1)]):
             span, rows = changes.span, changes.rows_of(page)
             rows = self._with_marks(page, rows) if page[-1].clock else rows
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
-        return changes.span[1] >= until
+        return changes.span.through >= until
 
     def index_recent(self, most_bytes: int) -> bool:
         """Like `index` for the whole log. If more than `most_bytes` are left to read, the older entries are removed."""
-        if self.first <= self.last and self.changes.span[1] + 1 < (first := self._records.first_within(most_bytes)):
+        through = self.changes.span.through
+        if self.first <= self.last and through + 1 < (first := self._records.first_within(most_bytes)):
             self._records.trim(first, 0, UNLIMITED)
         return self.index(self.last)
 
@@ -369,7 +374,7 @@ class EntryLog:
             for key in note_marks(entry, self.number_of(entry.seq), marks).difference(rows):
                 rows[key] = stored.get(key, Change(0, 0))
         rows = {key: row._replace(marks=marks[key].packed) for key, row in rows.items()}
-        if self.changes.span[0] == self.changes.span[1]:
+        if self.changes.span.after == self.changes.span.through:
             rows[FLOOR_KEY] = Change(0, 0, Marks(contains=page[0].seen).packed)
         return rows
 

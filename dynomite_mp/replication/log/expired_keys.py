@@ -12,6 +12,7 @@ of a majority were ahead.
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from dynomite_mp.protocol.log.entries import SEQ
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Status
 from dynomite_mp.replication.log.shards import Shard
 
@@ -33,7 +34,7 @@ def suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision, 
         return Suppliers(list(able))
     if absent := [one for one in shard.members if one not in statuses and one not in decision.lost]:
         return Suppliers(absent, are_whole=True)
-    return Suppliers(list(able), may_lose=any(one.remains or one.position[1] for one in others.values()))
+    return Suppliers(list(able), may_lose=any(one.remains or one.position[SEQ] for one in others.values()))
 
 
 def _may_catch_up(status: Status) -> bool:

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, KIND, RELOAD, WRITES, Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
@@ -63,7 +63,7 @@ class Follower:
         self._has_keys: bool | None = None  # known just before a sync
         self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
-        self._received = 0
+        self._received = 0  # while it is matched and no job runs, the entries up to here are in the log or unapplied
         self._round = self._commit = self._keep_from = 0
         self._acked_clean = self._acked_last = self._acked_round = 0
         self._expiry_doubts = -1  # those that the Copier is resolving
@@ -131,6 +131,8 @@ class Follower:
             self._ask_again()
             return None
         clean, last = copy.clean, copy.log.last
+        assert clean <= last and copy.commit <= last
+        assert self._received == last + len(self._unapplied)
         has_moved = clean != self._acked_clean or last != self._acked_last
         if has_moved or (self._round != self._acked_round and not self._unapplied):
             self._acked_clean, self._acked_last, self._acked_round = clean, last, self._round
@@ -216,7 +218,7 @@ class Follower:
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
             return copy.adopt(log_info.terms)
         fork = copy.log.common(log_info.terms, log_info.last)
-        is_comparable = all(terms and terms[0][1] <= copy.commit for terms in (log_info.terms, copy.log.terms))
+        is_comparable = all(terms and terms[0][FIRST_SEQ] <= copy.commit for terms in (log_info.terms, copy.log.terms))
         if fork < copy.commit and is_comparable and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty

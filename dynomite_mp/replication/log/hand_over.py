@@ -44,7 +44,7 @@ from dynomite_mp.protocol.log.entries import (
     kept_in,
     unpack,
 )
-from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, VALUES, LogInfo, Replies
+from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, MERGE_OPERATIONS, VALUES, LogInfo, Replies
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.environment import Environment
@@ -173,7 +173,7 @@ class HandOver:
     def _merged(self, pending: Pending, reply: bytes | None) -> None:
         self._flying_bytes -= pending.size_bytes
         if self._copy.has_position:  # else the datastore does not have the whole values
-            operations = pending.payload[1]
+            operations = pending.payload[MERGE_OPERATIONS]
             unknown = (key for operation in operations for write in operation[WRITES] for key in write[KEYS])
             self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
 
@@ -261,7 +261,8 @@ class HandOver:
         if write[KIND] == OVERWRITE:
             self._held[key] = self._value_time(seq, operation[TIMESTAMP]), write
         elif key in self._held and is_removal:
-            self._held[key] = self._held[key][0], write
+            stored_us, _ = self._held[key]
+            self._held[key] = stored_us, write
         return is_removal or key not in self._held
 
     def _send_values(self) -> Job[None]:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
@@ -81,16 +81,22 @@ def shortened(reply: bytes, origin: int, number: int, batch: Sequence[Asked], er
     return pack(replies)
 
 
+class OriginScan(NamedTuple):
+    scan: Scan
+    operations: dict[int, Operation]
+    """Those that the scan has found, by their request numbers."""
+
+
 class StoredReplies:
     """For requests that come again."""
 
     def __init__(self, copy: LocalCopy) -> None:
         self._copy = copy
-        self._scans: dict[int, tuple[Scan, dict[int, Operation]]] = {}
+        self._scans: dict[int, OriginScan] = {}
 
     def find(self, origin: int, number: int, since: int) -> Job[bytes | None]:
-        if origin not in self._scans or self._scans[origin][0].since > since:
-            self._scans[origin] = Scan(since, since), {}
+        if origin not in self._scans or self._scans[origin].scan.since > since:
+            self._scans[origin] = OriginScan(Scan(since, since), {})
         scan, found = self._scans[origin]
         scan.is_used = True
         for at, page in enumerate(self._copy.log.pages(scan.seq) if scan.seq < self._copy.log.last else ()):
@@ -106,11 +112,11 @@ class StoredReplies:
 
     def needs_majority(self, origin: int, number: int) -> bool:
         """Whether the request that `find` has just found would be dropped by a hand-over."""
-        found = self._scans[origin][1].get(number) if origin in self._scans else None
+        found = self._scans[origin].operations.get(number) if origin in self._scans else None
         return found is not None and found[SOURCE] == AT_QUORUM
 
     def forget_unused(self) -> None:
-        self._scans = {origin: kept for origin, kept in self._scans.items() if kept[0].is_used}
+        self._scans = {origin: kept for origin, kept in self._scans.items() if kept.scan.is_used}
         for scan, _ in self._scans.values():
             scan.is_used = False
 
@@ -253,7 +259,8 @@ class Merge:
         history = self._loaded.get(key)
         after = history.loaded_until if history else -1
         page = [] if after is None else self._scratch.page(key, after, most)
-        for _, note in page:
+        for number, note in page:
+            after = number
             timestamp, write, is_merged, existed, expires = unpack(note)
             if history is None:
                 history = self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
@@ -261,7 +268,7 @@ class Merge:
             history.conflicts.note(timestamp, write, is_merged)
             self._loaded_bytes += NOTE_BYTES + len(note)
         if history is not None:
-            history.notes, history.loaded_until = history.notes + len(page), page[-1][0] if len(page) == most else None
+            history.notes, history.loaded_until = history.notes + len(page), after if len(page) == most else None
         return len(page)
 
     def _history_of(self, key: bytes) -> KeyHistory | None:
@@ -317,7 +324,7 @@ class Merge:
 
     def _has_effect(self, operation: Operation) -> bool:
         """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
-        origin, number = operation[:2]
+        origin, number = operation[ORIGIN], operation[NUMBER]
         return any(
             origin == own and number in numbers and all(keys.issuperset(write[KEYS]) for write in operation[WRITES])
             for own, numbers, keys in self._restated

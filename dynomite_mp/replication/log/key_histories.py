@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Final
 
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Datastore
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, WHEN, WRITE, Datastore
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DATABASE,
@@ -94,9 +94,9 @@ class KeyHistories:
                     histories[key].append((max(when, copied_us.get(key, 0)), part))
                     self._read_us |= {one: when for one in _operands(part) if one not in self._read_us}
             for target, history in copies.items():
-                history[0] = history[0][0], self._datastore.for_key(history[0][1], target)
-                histories[target], copied_us[target] = history, max(when, history[-1][0] + 1)
-                self._databases.add(history[0][1][DATABASE])
+                history[0] = history[0][WHEN], self._datastore.for_key(history[0][WRITE], target)
+                histories[target], copied_us[target] = history, max(when, history[-1][WHEN] + 1)
+                self._databases.add(history[0][WRITE][DATABASE])
                 self.copied += len(history) - self._copy_lengths.get(target, 0)
                 self._copy_lengths[target] = len(history)
             if self.copied > REPEATED_MOST:
@@ -113,7 +113,8 @@ class KeyHistories:
     def _runs(self, history: History) -> Iterator[History]:
         """Split the later writes at each deadline. A write that may be concurrent gets its own run."""
         deadlines, latest_us = sorted({one[DEADLINE] * 1000 for _, one in history}), self._acknowledged.latest_us
-        for _, run in groupby(history[1:], lambda one: (min(one[0], latest_us + 1), bisect_right(deadlines, one[0]))):
+        runs = groupby(history[1:], lambda one: (min(one[WHEN], latest_us + 1), bisect_right(deadlines, one[WHEN])))
+        for _, run in runs:
             yield list(run)
 
     def _drop_replacing(self, writes: Sequence[Write], when: int) -> list[Write]:
@@ -127,7 +128,7 @@ class KeyHistories:
         emptied = {one for part in parts if part[COMMAND] and not part[KEYS] for one in datastore.emptied_by(part)}
         replaced = histories.keys() & {key for part in parts if self._replaces(part, when) for key in part[KEYS]}
         if emptied:
-            replaced |= {key for key, history in histories.items() if history[0][1][DATABASE] in emptied}
+            replaced |= {key for key, history in histories.items() if history[0][WRITE][DATABASE] in emptied}
         for key in replaced:
             del histories[key][1:]
         return [one for one in writes if one[KEYS] and replaced.isdisjoint(one[KEYS]) and not datastore.copies_key(one)]
@@ -142,7 +143,7 @@ class KeyHistories:
             if any(at < overwritten_us[key] and self._replaces(write, at) for at, write in later):
                 del self._histories[key]
             else:
-                self._histories[key] = [first, *(one for one in later if one[0] >= overwritten_us[key])]
+                self._histories[key] = [first, *(one for one in later if one[WHEN] >= overwritten_us[key])]
 
     def _move(self, key: bytes) -> None:
         """The writes before a MOVE have left with its value."""
@@ -160,7 +161,7 @@ class KeyHistories:
         if self._databases.isdisjoint(databases):
             return
         self._databases.difference_update(databases)
-        for key in [key for key, history in self._histories.items() if history[0][1][DATABASE] in databases]:
+        for key in [key for key, history in self._histories.items() if history[0][WRITE][DATABASE] in databases]:
             del self._histories[key]
 
     def _checked(self, history: History) -> History:
@@ -179,7 +180,7 @@ class KeyHistories:
                 if key in self._copied_us:
                     history = [(at, self._datastore.for_key(one, key)) for at, one in history]
                 history = self._checked(history)
-                found += self._datastore.merge_late(history, now_ms) if len(history) > 1 else [history[0][1]]
+                found += self._datastore.merge_late(history, now_ms) if len(history) > 1 else [history[0][WRITE]]
         return found
 
 

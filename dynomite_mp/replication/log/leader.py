@@ -57,10 +57,11 @@ RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the f
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
+SEQ, MADE_MS = range(2)  # the fields of an uncommitted entry
 
 
 class Leader:
-    """`term` is the epoch in which it was elected, or negative for an isolated leader."""
+    """`term` is the epoch in which it was elected, or an `isolated_term`."""
 
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
         self._source = source
@@ -244,6 +245,7 @@ class Leader:
         copy, entry, now_ms = self._copy, batch.entry, self._env.now_ms
         packed = []
         if entry is not None:
+            assert entry.term == self.term
             self._env.note_large(batch.size_bytes)
             packed = [pack(entry)]
             copy.log.append([entry], packed)
@@ -422,9 +424,9 @@ class Leader:
 
     def _commit(self, seq: int) -> None:
         copy = self._copy
-        assert copy.log.term_at(seq) == self.term and seq <= copy.log.last
+        assert self.is_elected and copy.log.term_at(seq) == self.term and copy.commit < seq <= copy.log.last
         copy.commit, self._commit_ms = seq, self._env.now_ms
-        while self._uncommitted and self._uncommitted[0][0] <= seq:
+        while self._uncommitted and self._uncommitted[0][SEQ] <= seq:
             self._uncommitted.popleft()
         if not copy.ballot.log_id:
             copy.promise(log_id=copy.log.founded_us() or self._env.host.nonce())
@@ -436,7 +438,7 @@ class Leader:
             self.exchange.on_commit(is_urgent=bool(self._waiting[AT_EVERY_DATACENTER]))
 
     def _is_degraded(self) -> bool:
-        waited_ms = self._env.now_ms - self._uncommitted[0][1] if self._uncommitted else 0
+        waited_ms = self._env.now_ms - self._uncommitted[0][MADE_MS] if self._uncommitted else 0
         return not self.has_quorum or waited_ms > 2 * self._env.limits.silence_ms
 
     def _answer(self) -> None:
@@ -456,6 +458,7 @@ class Leader:
                     self._drop(late)
                 if first.seq > max(copy.commit, self._early):
                     self._note_early(first.seq)
+                assert level == AT_ANY or (first.seq <= copy.commit and first.round <= self._confirmed)
                 self._reply(waiting.popleft(), first.seq > copy.commit)
 
     def _lacking(self, seq: int) -> list[str]:

@@ -30,7 +30,7 @@ from dynomite_mp.datastore.interface import (
     JournalledRecord,
 )
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, Entry, Position, Write, entry_of
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, is_later_epoch, role_of
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
@@ -56,8 +56,7 @@ FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 LEADER, AHEAD, LOST = Role.LEADER, Contents.AHEAD, Contents.LOST  # each entry needs them
 
-Dirty = dict[bytes, int]
-"""The first entry that each key does not reflect, lowest first."""
+Dirty = dict[bytes, int]  # the first entry that each key does not reflect, lowest first
 
 
 class LocalCopy:
@@ -190,7 +189,7 @@ class LocalCopy:
         for key in keys:
             self.dirty[key] = min(seq, self.dirty.get(key, seq))
         if seq < highest:
-            self.dirty = dict(sorted(self.dirty.items(), key=lambda item: item[1]))
+            self.dirty = _lowest_first(self.dirty)
 
     def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
         """From now on it has no position. It still votes by what it has acknowledged."""
@@ -365,7 +364,7 @@ class LocalCopy:
         term = self.log.term
         # The process has ended between the transaction and the log.
         is_next = record.previous == last < record.seq and record.previous_term in (None, term)
-        continues_log = record.term == term or record.term > term > 0 or self.ballot.unmerged_from > last
+        continues_log = record.term == term or is_later_epoch(record.term, term) or self.ballot.unmerged_from > last
         is_prepared = record.seq == 1 and self.ballot.floor == (record.term, 1)  # by a move, which writes no entry
         if record.seq > last and not (is_next or is_prepared):
             self._doubt("its log ends before the stored position")
@@ -391,8 +390,7 @@ class LocalCopy:
             # The log has these entries, so the journal does not cover a kill before the result is checked.
             keys = [key for entry in page for key in entry.keys if key not in self.dirty]
             keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
-            unchecked = dict(sorted((self.dirty | dict.fromkeys(keys, seq + 1)).items(), key=lambda item: item[1]))
-            self.origins = yield from self._execute(page, unchecked)
+            self.origins = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
             seq = page[-1].seq
             yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
         if seq < self.log.last and self.ballot.unmerged_from:
@@ -428,14 +426,14 @@ class LocalCopy:
             elif not entry.operations and entry.keys and entry.keys[0].startswith(EXPIRED):
                 self.note_early_expiry(int(entry.keys[0].removeprefix(EXPIRED)))
         origins = self.origins_with([entry.origins for entry in entries])
-        (term, seq), overwrites = entries[-1][:2], overwrites_in(entries)
+        term, seq, overwrites = entries[-1].term, entries[-1].seq, overwrites_in(entries)
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
         if applied.replaced or applied.is_torn or (applied.dirty and not applied.dirty.keys() <= self.dirty.keys()):
             self.refusal = applied.refusal or self.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
-            for key, since in sorted(applied.dirty.items(), key=lambda item: item[1]):
+            for key, since in _lowest_first(applied.dirty).items():
                 self.mark_dirty((key,), since)
             if applied.is_torn and self.has_position:  # it must not restate that part; only a reload ends MIXED
                 self.contents = Contents.MIXED
@@ -492,6 +490,10 @@ class LocalCopy:
         yield from self.datastore.save(self.record(self.log.term_at(seq), seq, (), self.origins))
         self.log.truncate(seq)
         self.commit = min(self.commit, seq)
+
+
+def _lowest_first(dirty: Dirty) -> Dirty:
+    return {key: dirty[key] for key in sorted(dirty, key=dirty.__getitem__)}
 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:

@@ -7,7 +7,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Executor, Job
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, entry_of
-from dynomite_mp.protocol.log.messages import MERGE, VALUES
+from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.batch import Batch
@@ -26,8 +26,9 @@ MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a
 class Source:
     merge: Merge
     idle_rounds: int = 0
-    flush: tuple[int, LaterKeys] | None = None
-    """With the number of its request."""
+    flush: LaterKeys | None = None
+    flush_number: int = 0
+    """That of the request with the flush."""
     meets_expiry: bool = False
     """Both sides have written one of its keys, which may have expired early here."""
 
@@ -42,7 +43,7 @@ class Merges:
         """Whether it is of a hand-over that need not wait for another leader."""
         if request.kind not in (MERGE, VALUES):
             return False
-        source = self._sources.get(request.payload[0])
+        source = self._sources.get(request.payload[MERGE_SOURCE])
         return not (self.withholds_values and self._copy.expired_ms and source and source.meets_expiry)
 
     def forget_unused(self) -> None:
@@ -64,7 +65,7 @@ class Merges:
     def flush_in(self, request: Request) -> Operation | None:
         if request.kind != MERGE or self._copy.datastore.flush_rules is None:
             return None
-        first: Operation = request.payload[1][0]
+        first: Operation = request.payload[MERGE_OPERATIONS][0]
         return None if first[WRITES][0][KEYS] else first
 
     def read_some(self, request: Request) -> bool:
@@ -75,10 +76,11 @@ class Merges:
             if is_read and self._copy.expired_ms:
                 source.meets_expiry |= source.merge.has_written_expiring(keys)
             return is_read and self.may_take(request)
-        if source.flush is None or source.flush[0] != request.number:
+        if source.flush is None or source.flush_number != request.number:
             timestamp = min(flush[TIMESTAMP], self._env.wall_us())
-            source.flush = request.number, LaterKeys(self._env, self._copy, timestamp, request.since)
-        return source.merge.read_some(_keys_of(request)) & source.flush[1].read_some()
+            source.flush_number = request.number
+            source.flush = LaterKeys(self._env, self._copy, timestamp, request.since)
+        return source.merge.read_some(_keys_of(request)) & source.flush.read_some()
 
     def add_own_flush(self, batch: Batch, work: Work, origin: int, request: Request, source: int, clock: int) -> None:
         """Store a flush among the origins, where other datacenters and a hand-over find it without the log.
@@ -119,7 +121,7 @@ class Merges:
             yield from merge.look_for_expired(present)
             new = [one for one in operations if not merge.has(one)]
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
-            merge.begin_request(new, (one for following in later for one in following.payload[1]))
+            merge.begin_request(new, (one for following in later for one in following.payload[MERGE_OPERATIONS]))
             for operation in new:
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)
@@ -131,7 +133,7 @@ class Merges:
                     batch.remote_writes += cost // READ_PER_WRITE
                     yield from self._copy.datastore.pause() if cost > MANY_COMMANDS else ()
                 wanted += keys
-                head: tuple[int, int, int, bytes | None] = operation[:4]
+                head: tuple[int, int, int, bytes | None] = operation[:WRITES]
                 batch.add(self._executor.prepare_writes(writes), *head, source)
             if merge.set_aside:
                 set_aside(merge.set_aside, self._env)
@@ -141,7 +143,7 @@ class Merges:
     def _add_flush(self, batch: Batch, request: Request, operation: Operation) -> None:
         source, (origin, number, _, reply, _, _) = self._source_of(request), operation
         assert source.flush is not None and not batch.works
-        (_, later), source.flush, name = source.flush, None, request.payload[0]
+        later, source.flush, name = source.flush, None, request.payload[MERGE_SOURCE]
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
         own = slot(Slot.FLUSH, self._place)  # it stays if this side has flushed later
@@ -154,5 +156,5 @@ class Merges:
 
 def _keys_of(request: Request) -> dict[bytes, None]:
     if request.kind == VALUES:
-        return dict.fromkeys(request.payload[2])
-    return {key: None for one in request.payload[1] for write in one[WRITES] for key in write[KEYS]}
+        return dict.fromkeys(request.payload[VALUES_TIMESTAMPS])
+    return {key: None for one in request.payload[MERGE_OPERATIONS] for write in one[WRITES] for key in write[KEYS]}

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
-from dynomite_mp.protocol.log.entries import DEADLINE, unpack
+from dynomite_mp.protocol.log.entries import DEADLINE, EPOCH, unpack
 from dynomite_mp.protocol.log.messages import AT_ANY, BLIND, Status
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.slices import Strings, Writes
@@ -77,10 +77,11 @@ class Outbox:
 
     def note_leader(self, status: Status) -> None:
         """To be called before anything is sent to a new leader."""
-        self._epoch = status.log_id, max(status.term, status.commit[0])
+        self._epoch = status.log_id, max(status.term, status.commit[EPOCH])
         for run in self.runs():
             if run.seen is not None:
-                run.since = shared_through(status.terms, run.seen[1:]) if run.seen[0] == status.log_id else 0
+                log_id, epoch, seq = run.seen
+                run.since = shared_through(status.terms, (epoch, seq)) if log_id == status.log_id else 0
 
     # ---- what it holds
 

@@ -2,6 +2,7 @@
 
 from typing import Protocol
 
+from dynomite_mp.protocol.log.entries import SEQ
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox_tokens import OutboxTokens
 
@@ -47,6 +48,6 @@ class OutboxHistory:
         for member in filter(peers.routes.__contains__, self._since):
             peer = peers.all[member]
             known = peer.knows.get(self._shard) if peer.is_slow else None  # its next overwrite names that commit
-            self._since[member] = peer.outboxes.get(self._shard, known.commit[1] if known else commit)
+            self._since[member] = peer.outboxes.get(self._shard, known.commit[SEQ] if known else commit)
         oldest = self._env.outboxes.get(self._shard, commit), *self._since.values()
         self.keep_from = 1 + min(oldest)

@@ -17,7 +17,16 @@ from itertools import dropwhile, groupby
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import ALL_KEYS, REPEATED_MOST, UNFOLDED_MOST, Attempts, Datastore, TimedWrite
+from dynomite_mp.datastore.interface import (
+    ALL_KEYS,
+    REPEATED_MOST,
+    UNFOLDED_MOST,
+    WHEN,
+    WRITE,
+    Attempts,
+    Datastore,
+    TimedWrite,
+)
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DEADLINE,
@@ -37,8 +46,10 @@ from dynomite_mp.replication.log.restated_overwrites import restated_in
 
 Head = tuple[int, int, int, int, bytes | None]
 """An operation's entry, its place there, its origin, timestamp and reply."""
-WHEN, WRITE, HEAD, NUMBER = range(4)
-"""The fields of a TimedWrite here. The numbers have the order of the log."""
+HEAD_SEQ: Final = 0
+HEAD_WHEN: Final = 3
+HEAD, NUMBER = range(WRITE + 1, WRITE + 3)
+"""The further fields of a TimedWrite here. The numbers have the order of the log."""
 Later = tuple[int, int, bytes | None, list[Write]]
 """An operation's origin, timestamp and reply, and those of its writes that matter."""
 RUN_MOST: Final = 8 * UNFOLDED_MOST
@@ -149,7 +160,7 @@ class Overtaking:
 
     def _add_shared(self, head: Head, write: Write, *, is_last: bool) -> None:
         """Take a write of several keys, or one that names none."""
-        datastore, keys = self._datastore, write[KEYS]
+        datastore, keys, when = self._datastore, write[KEYS], head[HEAD_WHEN]
         if self._open.keys().isdisjoint(keys) if keys else not (write[COMMAND] and self._open):
             return
         if keys and write[KIND] == OVERWRITE:
@@ -167,12 +178,12 @@ class Overtaking:
                 target.times = source.times = sorted({*target.times, *source.times})
                 target.entries = source.entries = sorted({*target.entries, *source.entries})
             source.links.add(other)
-            source.linked_us, target.linked_us = min(source.linked_us, head[3]), min(target.linked_us, head[3])
+            source.linked_us, target.linked_us = min(source.linked_us, when), min(target.linked_us, when)
             self._open[other], target.deadline = target, 0
         self._count += 1
         for own in [self._open[key] for key in self._open.keys() & keys] or [self._all[ALL_KEYS]]:
             self._end_run(own)
-            own.writes += [(head[3], write, head, self._count)] * (len(own.writes) <= REPEATED_MOST)
+            own.writes += [(when, write, head, self._count)] * (len(own.writes) <= REPEATED_MOST)
         if is_last and keys and not datastore.updates_in_place(write):
             replaced = {one[KEYS][0] for one in datastore.by_key(write) if one[KIND] == RELOAD}
             for key in replaced.difference(other for _, other in pairs):
@@ -218,7 +229,8 @@ class Overtaking:
         """Return the operations with the writes of these keys and of their linked keys, in the order of the log."""
         reached = self._reached_from([*keys, ALL_KEYS] if keys else ())
         items = {(one[NUMBER], id(one[WRITE])): one for own in reached for one in (*own.writes, *own.run)}
-        unseen = (one for one in sorted(items.values(), key=itemgetter(NUMBER)) if one[HEAD][0] > acknowledged.since)
+        in_order = sorted(items.values(), key=itemgetter(NUMBER))
+        unseen = (one for one in in_order if one[HEAD][HEAD_SEQ] > acknowledged.since)
         later = dropwhile(lambda one: one[WHEN] <= acknowledged.earliest_us, unseen)
         groups = groupby(later, itemgetter(HEAD))
         return [(origin, when, reply, [one[WRITE] for one in own]) for (_, _, origin, when, reply), own in groups]

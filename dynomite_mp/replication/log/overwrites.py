@@ -94,7 +94,7 @@ class Overwrites:
 
     def last_times(self, keys: Sequence[bytes]) -> dict[bytes, int]:
         """Return the timestamp of each key's last overwrite."""
-        return {key: overwrite[0] for key, overwrite in self._in_order(keys)}
+        return {key: timestamp for key, (timestamp, _, _, _) in self._in_order(keys)}
 
     def _in_order(self, keys: Sequence[bytes]) -> list[tuple[bytes, Overwrite]]:
         """Return the known overwrites of these keys, those of each key in the order of execution."""

@@ -57,7 +57,8 @@ class Peer:
     hears: Sequence[str] = ()
     hears_directly: Sequence[str] = ()
     statuses: dict[str, Status] = field(default_factory=dict)
-    newest: tuple[int, int] = (0, 0)
+    newest_boot: int = 0
+    newest_sent_us: int = 0
     """Boot and time of its last heartbeat."""
     said: object = None
     """That heartbeat without its times."""
@@ -138,11 +139,11 @@ class Peers:
     def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
         """Returns whether it has any update but the progress of replicas that have a leader."""
         peer = self.all[member]
-        if heartbeat.boot == peer.newest[0] and heartbeat.sent_us < peer.newest[1]:
+        if heartbeat.boot == peer.newest_boot and heartbeat.sent_us < peer.newest_sent_us:
             return False  # it was overtaken on another route
-        if heartbeat.boot != peer.newest[0]:
+        if heartbeat.boot != peer.newest_boot:
             peer.breaks_ms.clear()
-        peer.newest = heartbeat.boot, heartbeat.sent_us
+        peer.newest_boot, peer.newest_sent_us = heartbeat.boot, heartbeat.sent_us
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
         peer.outboxes, peer.knows = heartbeat.outboxes, peer.told
         self.updated.update(peer.shards)

@@ -38,5 +38,10 @@ class Progress:
 
     def note_ack(self, ack: Ack) -> None:
         self.clean, self.applied, self.round = ack.clean, ack.applied, max(self.round, ack.round)
-        while self.in_flight and self.in_flight[0][0] <= self.applied:
-            self.in_flight_bytes -= self.in_flight.popleft()[1]
+        while self.in_flight:
+            last, size_bytes = self.in_flight[0]
+            if last > self.applied:
+                return
+            self.in_flight.popleft()
+            self.in_flight_bytes -= size_bytes
+        assert self.in_flight_bytes == 0

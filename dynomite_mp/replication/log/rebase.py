@@ -8,7 +8,7 @@ import logging
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import RESET
-from dynomite_mp.protocol.log.messages import Contents, Remains
+from dynomite_mp.protocol.log.messages import Contents, Remains, isolated_term
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -29,7 +29,7 @@ def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     source.end_scans()
     copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
     yield from copy.save()
-    copy.log.rebase(-env.host.nonce(), keeps_table=keeps_table, has_remote=bool(env.remote))
+    copy.log.rebase(isolated_term(env.host.nonce()), keeps_table=keeps_table, has_remote=bool(env.remote))
     copy.contents = Contents.EXACT
     yield from copy.save()
     return True

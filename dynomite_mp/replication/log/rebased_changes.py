@@ -6,13 +6,20 @@ still order the writes of outboxes and hand-overs.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.replication.log.ports import Change, Changes
 
 REBASE_KEY: Final = RESERVED + b"rebase"
 """Its row has the entry of the last rebase with several datacenters."""
+
+
+class Span(NamedTuple):
+    """The entries whose keys the table has."""
+
+    after: int
+    through: int
 
 
 class RebasedChanges:
@@ -23,9 +30,9 @@ class RebasedChanges:
         self._rebase = stored.get([REBASE_KEY]).get(REBASE_KEY, Change(0, 0)).seq
 
     @property
-    def span(self) -> tuple[int, int]:
+    def span(self) -> Span:
         after, through = self.stored.span
-        return min(max(after, self._rebase), through), through
+        return Span(min(max(after, self._rebase), through), through)
 
     @property
     def size_bytes(self) -> int:

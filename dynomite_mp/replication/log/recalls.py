@@ -37,12 +37,18 @@ class Recall(NamedTuple):
         return Pending(RECALL, AT_MAJORITY, 0, (self.number, self.since), deadline_ms=deadline_ms, then=answered)
 
 
+class Noted(NamedTuple):
+    at_ms: float
+    command: bytes
+    recall: Recall
+
+
 class GivenUp:
     """The writes of clients that have recently got "outcome unknown"."""
 
     def __init__(self) -> None:
         self._recalls: dict[bytes, deque[Recall]] = {}  # by command, oldest first
-        self.noted: deque[tuple[float, bytes, Recall]] = deque()
+        self.noted: deque[Noted] = deque()
 
     def note(self, pending: Pending, now_ms: float) -> None:
         if pending.kind != WRITE or pending.then is not None:
@@ -51,14 +57,14 @@ class GivenUp:
         for place, command in enumerate(pending.payload) if is_run else [(None, pending.payload)]:
             recall = Recall(pending.number, pending.since, place)
             self._recalls.setdefault(command, deque()).append(recall)
-            self.noted.append((now_ms, command, recall))
+            self.noted.append(Noted(now_ms, command, recall))
 
     def claim(self, command: bytes) -> Recall | None:
         recalls = self._recalls.get(command)
         return recalls.pop() if recalls else None
 
     def forget(self, before_ms: float) -> None:
-        while self.noted and self.noted[0][0] < before_ms:
+        while self.noted and self.noted[0].at_ms < before_ms:
             _, command, recall = self.noted.popleft()
             recalls = self._recalls.get(command)
             if recalls and recalls[0] is recall:

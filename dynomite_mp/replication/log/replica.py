@@ -8,7 +8,10 @@
           +----> isolated leader             nobody can be elected
 
 Invariants:
-- fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told.
+- fencing: a message of another epoch than the ballot's has no effect, and the ballot is on disk before it is told;
+- a member gives one vote in each epoch;
+- only a replica that has read its stored position has a role;
+- a follower or an elected leader has the ballot's epoch, and is no candidate. An isolated leader can be a candidate.
 """
 
 import logging
@@ -20,7 +23,7 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
 from dynomite_mp.protocol.log import messages
-from dynomite_mp.protocol.log.entries import START, Position
+from dynomite_mp.protocol.log.entries import SEQ, START, Position
 from dynomite_mp.protocol.log.messages import (
     Contents,
     Decision,
@@ -30,6 +33,7 @@ from dynomite_mp.protocol.log.messages import (
     Status,
     Vote,
     VoteRequest,
+    isolated_term,
     known,
 )
 from dynomite_mp.replication.copy import Copier, Goal, Source
@@ -87,18 +91,29 @@ class Replica(Jobs):
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
         self._yields_ms = env.limits.silence_ms / 2 if is_prepared and shard.members[0] != env.me else 0.0
         self._is_readable = self._can_lead = False
-        self._ballot_ms = 0.0
+        self._ballot_ms = 0.0  # the next attempt to store a ballot whose write has failed
         self._trouble = ""
-        self._leader = ""
-        self._leaderless_ms = env.now_ms
-        self._may_stand_ms: float | None = None
-        self._campaign: Campaign | None = None
-        self._leave_ms = self._can_lead_ms = 0.0
+        self._leader = ""  # the elected leader that it hears, or itself
+        self._leaderless_ms = env.now_ms  # when `_leader` last changed
+        self._may_stand_ms: float | None = None  # since when it could win an election
+        self._campaign: Campaign | None = None  # while it is a candidate
+        self._leave_ms = self._can_lead_ms = 0.0  # when it steps down at the latest; when `_can_lead` last changed
         self._election = ElectionClock(env.heartbeat_ms)  # for `_yields_ms` and `_may_stand_ms` too
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = self._has_opened = False
-        self._touched: set[bytes] = set()
+        self._touched: set[bytes] = set()  # see messages.Touch
+
+    def _assert_invariants(self) -> None:
+        """Check how the role relates to the other fields. No message and no file can make these fail."""
+        role, epoch = self.role, self.copy.ballot.epoch
+        assert role is None or self._is_open
+        if isinstance(role, Follower):
+            assert role.epoch == epoch and role.leader != self._env.me
+            assert self._campaign is None
+        elif role is not None and role.is_elected:
+            assert role.term == epoch and self._leader == self._env.me
+            assert self._campaign is None
 
     # ---- what others see
 
@@ -413,7 +428,9 @@ class Replica(Jobs):
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
         """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
         Otherwise two replicas could depose each other in turn."""
-        if is_later := epoch > self.copy.ballot.epoch:
+        ballot = self.copy.ballot
+        assert epoch > ballot.epoch or not ballot.is_member or ballot.voted_for in ("", voted_for)  # one vote per epoch
+        if is_later := epoch > ballot.epoch:
             self._election.epochs += 1
             if not isinstance(self.role, Leader) or self.role.is_elected:
                 self._set_role(None)
@@ -442,7 +459,7 @@ class Replica(Jobs):
         absent = set(awaited(self.shard, statuses, Decision())) - {self._env.me}
         members = [one for one in self.shard.members if (one in lost and one in absent) or one in before.lost]
         decision = Decision(before.serial + 1, tuple(members), leader if leader in statuses else before.leader)
-        if decision[1:] != before[1:]:
+        if (decision.lost, decision.leader) != (before.lost, before.leader):
             self._guarded(partial(self.copy.promise, decision=decision))
             self._env.has_update = True
 
@@ -506,6 +523,7 @@ class Replica(Jobs):
     def reconsider(self) -> None:
         """Takes the role that the statuses call for."""
         self._guarded(self._reconsider)
+        self._assert_invariants()
 
     def _reconsider(self) -> None:
         self._note_if_irreplaceable()
@@ -518,7 +536,8 @@ class Replica(Jobs):
         statuses = self.statuses()
         self._follow_epochs(statuses)
         me, role, epoch = self._env.me, self.role, self.copy.ballot.epoch
-        elected = next((one for one, status in statuses.items() if one != me and 0 < epoch == status.term), "")
+        leaders = (one for one, status in statuses.items() if status.role is Role.LEADER and status.term == epoch)
+        elected = next((one for one in leaders if one != me), "")
         if elected and self.copy.ballot.is_member:  # else it may have voted against that leader since
             self._follow(elected, statuses[elected])
             return
@@ -639,7 +658,7 @@ class Replica(Jobs):
             self.role.may_reload = not status.may_have_evicted or self.has_no_whole_copy
         is_trusted = not (self._clock_error_us or self.copy.may_miss_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
-        is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[1]
+        is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[SEQ]
         self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
@@ -726,7 +745,8 @@ class Replica(Jobs):
                 usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
-                self._set_role(Leader(self._env, self.shard, self.copy, self.source, -self._host.nonce()))
+                term = isolated_term(self._host.nonce())
+                self._set_role(Leader(self._env, self.shard, self.copy, self.source, term))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._env.limits.preferred)
@@ -779,7 +799,7 @@ class Replica(Jobs):
                 if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
-                    self._tasks.append(self._report_missing_values(commit[1]))
+                    self._tasks.append(self._report_missing_values(commit[SEQ]))
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
@@ -822,7 +842,7 @@ class Replica(Jobs):
 
 
 def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
-    """Whether another replica can lead, or another datacenter can stand in for a sole one."""
+    """Whether another replica can lead, or another datacenter can take over from a sole one."""
     remote = leader.exchange.shippers if leader.is_sole and leader.exchange else ()
     return any(one.can_lead for one in statuses.values()) or any(one.status and one.status.serves for one in remote)
 

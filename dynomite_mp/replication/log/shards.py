@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.membership.continuum import continuum_of
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Datacenter, Node, Topology
+from dynomite_mp.replication.moves.ranges import FIRST, LAST
 
 TOKEN_PART: Final = re.compile(r"/([0-9]+)(?:\.[0-9]+)?@")  # of a member's name
 
@@ -60,7 +61,8 @@ def is_configured(shard: str) -> bool:
 
 
 def datacenter_of(member: str) -> str:
-    return place_in(member)[0]
+    datacenter, _, _ = place_in(member)
+    return datacenter
 
 
 def has_replicas(topology: Topology) -> bool:
@@ -76,11 +78,11 @@ def shards_of(datacenter: Datacenter) -> list[Shard]:
     ranges: dict[tuple[str, ...], list[tuple[int, int]]] = {}
     for first, last in zip((0, *(end + 1 for end in ends)), ends, strict=False):
         own = ranges.setdefault(tuple(member_of(rack.nodes[circle.owner(last)]) for rack, circle in circles), [])
-        own.append((own.pop()[0] if own and own[-1][1] + 1 == first else first, last))
+        own.append((own.pop()[FIRST] if own and own[-1][LAST] + 1 == first else first, last))
     shards = []
     for number, (members, own) in enumerate(ranges.items()):
         turn = number % len(members)  # the racks share the leaders
-        name = f"{own[0][1]}-{zlib.crc32(repr(own).encode()):08x}{_suffix(datacenter.racks[0].nodes[0])}"
+        name = f"{own[0][LAST]}-{zlib.crc32(repr(own).encode()):08x}{_suffix(datacenter.racks[0].nodes[0])}"
         shards.append(Shard(name, members[turn:] + members[:turn], tuple(own)))
     return shards
 

@@ -35,9 +35,9 @@ def log_results(env: Environment, copy: LocalCopy, batch: Batch) -> Job[None]:
     because the merge rules would take that for an overwrite."""
     datastore, later = copy.datastore, set[bytes]()
     env.note_large(batch.size_bytes)
-    for work, head in zip(reversed(batch.works), reversed(batch.heads), strict=True):
+    for work, (*_, source) in zip(reversed(batch.works), reversed(batch.heads), strict=True):
         keys = [key for write in work.writes for key in write[KEYS]]
-        command = work.writes[0][COMMAND] if len(work.writes) == 1 and head[4] <= AT_ONE else b""
+        command = work.writes[0][COMMAND] if len(work.writes) == 1 and source <= AT_ONE else b""
         if command and env.commands.may_hang(command):
             parts = datastore.by_key(work.writes[0])
             if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[KIND] == RELOAD for part in parts):

@@ -6,8 +6,8 @@ from dataclasses import astuple, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.datastore.interface import DatastoreTrouble
-from dynomite_mp.protocol.log.entries import START, Position
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains
+from dynomite_mp.protocol.log.entries import EPOCH, START, Position
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, is_later_epoch
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 from dynomite_mp.replication.log.restated_overwrites import Overwritten
@@ -40,7 +40,7 @@ class Record(NamedTuple):
     remains: int = Remains.PART
     ahead: Position = START
     """A position that the keys have reached and the log may not show: that behind a transaction that the log lacks, or
-    with a negative term, that before the isolated leader's entries."""
+    with an isolated leader's term, that before its entries."""
     clock_ms: int = 0
     """The highest reading of the machine's clock since it was last set back."""
     expired_ms: int = 0
@@ -112,7 +112,7 @@ class Ballot:
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
         """Whether the log has begun anew without the keys of this record, so that a sync would delete the last copy."""
         was_elected = any(term == self.empty_epoch for term, _ in terms)
-        return was_elected and 0 < record.term < self.empty_epoch and record.contents < Contents.LOST
+        return was_elected and is_later_epoch(self.empty_epoch, record.term) and record.contents < Contents.LOST
 
     def stored(self) -> bytes:
         return sealed((FORMAT, *astuple(self)))
@@ -141,7 +141,7 @@ def load_ballot(shard: str, disk: "Disk", entries: "EntryLog", commit: int) -> B
     if not (stored or entries.last):
         return Ballot()
     log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", shard)
-    ballot = Ballot(epoch=entries.position_at(entries.last)[0], voted_for="?")
+    ballot = Ballot(epoch=entries.position_at(entries.last)[EPOCH], voted_for="?")
     if entries.first <= commit + 1 <= entries.last:  # it may have answered those without a majority
         origin = (1 << 40) + checksum_of(entries.read(entries.last, 0)[0])
         return replace(ballot, unmerged_from=commit + 1, unmerged_origin=origin)
@@ -150,9 +150,9 @@ def load_ballot(shard: str, disk: "Disk", entries: "EntryLog", commit: int) -> B
 
 def _made(kind: Callable[..., T], fields: tuple[Any, ...] | None, what: str) -> T | None:
     """Build a Ballot or a Record from its stored fields. Return None if those are missing or damaged."""
-    if not fields or not isinstance(fields[0], int):
+    if not fields or not isinstance(version := fields[0], int):
         return None
-    if fields[0] > FORMAT:
+    if version > FORMAT:
         raise DatastoreTrouble(f"{what} is of a later release", "run the release that wrote it")
     try:
         return kind(*fields[kind is Ballot :])

@@ -18,6 +18,7 @@ from dynomite_mp.replication.log.environment import Environment
 
 REQUESTS_AT_ONCE: Final = 1024
 INQUIRIES: Final = 10  # at least, within a timeout
+REPLY_NUMBER: Final = 0  # a field of each of Replies.replies
 
 
 class Pending:
@@ -124,7 +125,7 @@ class Stream:
 
     def on_replies(self, message: Replies) -> None:
         """Replies that overtake the oldest request's reply do not postpone the inquiry about it."""
-        is_oldest = not message.replies or message.replies[0][0] == next(iter(self.sent), 0)
+        is_oldest = not message.replies or message.replies[0][REPLY_NUMBER] == next(iter(self.sent), 0)
         if is_oldest or not (self.leader and self._env.peers.is_current(self.leader)):
             self._note_progress()
         for number, reply in message.replies:

@@ -373,8 +373,9 @@ class LocalSteps:
         layout, me = cluster_map.layout, self._store.stored.id
         ranges = without(self._store.stored.held, layout.ranges_of(me))
         if self._cleaning is None:
-            self._cleaning = self._host.datastore(NAME, ranges), 0
-            record = yield from self._cleaning[0].open()
+            datastore = self._host.datastore(NAME, ranges)
+            self._cleaning = datastore, 0
+            record = yield from datastore.open()
             if record is not None and self._replicas and self._has_new_data_dir(cluster_map):
                 self._cleaning, self._replicas[0].copy.may_be_outdated = None, True
                 return
@@ -439,8 +440,10 @@ class LocalSteps:
             fields |= {"positions": self._positions(stored.map, intake), "homes": next_logs.homes_of(replicas)}
             fields["flushes"] = next_logs.flushes_of(stored.map.participants[stored.id].dc, replicas)
             fields["clock_us"] = next_logs.last_clock(replicas) if fields["positions"] else 0
-            if self._is_frozen and not self._unchecked and intake.prepared and intake.prepared[0] == stored.map.version:
-                fields |= {"is_prepared": True, "prepared_homes": intake.prepared[1]}
+            if self._is_frozen and not self._unchecked and intake.prepared:
+                version, homes = intake.prepared
+                if version == stored.map.version:
+                    fields |= {"is_prepared": True, "prepared_homes": homes}
         return report._replace(**fields)
 
     @property

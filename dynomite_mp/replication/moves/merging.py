@@ -104,10 +104,11 @@ class Merger:
         replica.source.retain(address, copy.log.first)
         if (known := self._waiting.get(address)) and (known.number, known.leader) == (page.number, leader):
             return
-        self._waiting[address] = Waiting(page.number, leader, {(one[0], one[1]) for one in page.entries})
+        self._waiting[address] = Waiting(page.number, leader, {(origin, number) for origin, number, *_ in page.entries})
         for entry in page.entries:
-            node.other_origins[entry[0]] = self._on_replies
-            requests = Requests(leader.term, entry[0], 0, [_request(copy, page, entry)])
+            origin, *_ = entry
+            node.other_origins[origin] = self._on_replies
+            requests = Requests(leader.term, origin, 0, [_request(copy, page, entry)])
             replica.on_message(leader.in_sync[0], requests)
 
     def _on_replies(self, message: Replies) -> None:

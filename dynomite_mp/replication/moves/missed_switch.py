@@ -69,7 +69,8 @@ def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report 
     if holdings.get(own) == Holding.OTHER_KEYS:
         return ""
     others = [(-holding, name) for name, holding in holdings.items() if name != own and holding]
-    return min(others)[1] if others else own if own in holdings else None
+    _, best = min(others, default=(0, own if own in holdings else None))
+    return best
 
 
 def _origin_of(*names: object) -> int:
@@ -211,7 +212,7 @@ class OldWrites:
         self._next += len(records)
         entries: list[UnmergedEntry] = []
         for origin, number, operations, present in map(unpack, records):
-            if own := [part for one in operations if (part := _owned(one, owns))[4]]:
+            if own := [part for one in operations if (part := _owned(one, owns))[WRITES]]:
                 entries.append((origin, number, own, present))
         if entries:
             source = _origin_of(self._datacenter, self._map.switched_us)

@@ -434,13 +434,14 @@ class Mover:
     def _drive(self) -> None:
         proposal, now_ms = self._proposal, self._now_ms
         if proposal is not None and (proposal.highest > proposal.epoch or self._wanted() is None):
-            self._highest, self._proposal = proposal.highest[0], None
+            (self._highest, _), self._proposal = proposal.highest, None
             self._propose_ms = now_ms + self._host.nonce() % self._limits.silence_ms  # two proposers take turns
         elif proposal is not None and now_ms > self._proposed_ms + self._limits.silence_ms / 2:
             self._proposed_ms = now_ms
             proposal.send()
         elif proposal is None and now_ms >= self._propose_ms and (wanted := self._wanted()) is not None:
-            self._highest = max(self._highest, self.store.stored.promised[0]) + 1
+            promised, _ = self.store.stored.promised
+            self._highest = max(self._highest, promised) + 1
             epoch = self._highest, f"{self.id} {self._host.nonce()}"  # a restarted proposer has another one
             self._proposal, self._proposed_ms = Proposal(self.map, wanted, epoch, self._send_to_all), now_ms
             self._proposal.send()

@@ -54,7 +54,7 @@ def lagging(leader: Leader, lost: Collection[str], most_ms: float) -> str:
     """A follower or a datacenter that would need long to catch up, or nothing."""
     followers = (member for member, _, lag_ms in leader.lags() if member not in lost and lag_ms > most_ms)
     shippers = _shippers(leader, lost)
-    remote = (one for one in shippers if not _follows(leader, one) or one.lag()[2] > REMOTE_LAGS * most_ms)
+    remote = (one for one in shippers if not _follows(leader, one) or one.lag().age_ms > REMOTE_LAGS * most_ms)
     first = min(remote, key=lambda one: one.is_current, default=None)  # the others may only be waiting for that one
     return next(followers, "") or (f"datacenter {first.remote.datacenter}" if first else "")
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Self
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import LARGEST_TOKEN
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode, Nodes, layout_of
-from dynomite_mp.replication.moves.ranges import Range, Ranges, common, union, width, without
+from dynomite_mp.replication.moves.ranges import FIRST, LAST, Range, Ranges, common, union, width, without
 
 ALL: Final = "all"
 DEFAULT_RATE: Final = 32 << 20
@@ -113,7 +113,11 @@ def _with_tokens_of(model: Sequence[MapNode], rack: Sequence[MapNode], owned: Ma
     """Each node takes the tokens of the model's node with which it has the most in common."""
     theirs = _owned(model)
     pairs = [(node, other) for node in rack for other in sorted(model, key=lambda one: one.tokens)]
-    pairs.sort(key=lambda pair: -width(common(owned.get(pair[0].id, ()), theirs[pair[1].id])))
+
+    def overlap(node: MapNode, other: MapNode) -> int:
+        return width(common(owned.get(node.id, ()), theirs[other.id]))
+
+    pairs.sort(key=lambda pair: -overlap(*pair))
     found: dict[str, MapNode] = {}
     for node, other in pairs:
         if node.id not in found and theirs.pop(other.id, None) is not None:
@@ -143,7 +147,7 @@ def _balanced(shares: Sequence[Ranges], space: int) -> list[Ranges]:
 def _cut(share: Ranges, quota: int) -> Ranges:
     """The part that stays. The smallest ranges go first, so that the number of ranges grows slowly."""
     kept: list[Range] = []
-    for first, last in sorted(share, key=lambda one: one[0] - one[1]):
+    for first, last in sorted(share, key=lambda one: one[FIRST] - one[LAST]):
         if (room := quota - width(kept)) > 0:
             kept.append((max(first, last + 1 - room), last))
     return union(kept)
@@ -152,7 +156,7 @@ def _cut(share: Ranges, quota: int) -> Ranges:
 def _tokens(share: Ranges, space: int) -> tuple[int, ...]:
     """The owner of the lowest token also owns all above the highest."""
     ends = [last for _, last in share]
-    return tuple(ends[:-1] if len(ends) > 1 and share[0][0] == 0 and ends[-1] == space - 1 else ends)
+    return tuple(ends[:-1] if len(ends) > 1 and share[0][FIRST] == 0 and ends[-1] == space - 1 else ends)
 
 
 def share_of(ranges: Ranges, space: int) -> float:

@@ -73,7 +73,8 @@ class Stored:
             if fields["format"] not in (1, FORMAT):
                 raise ValueError("it is of a later release")
             current, proposal = (fields[name] and ClusterMap.from_plain(fields[name]) for name in ("map", "proposal"))
-            promised, accepted = ((int(fields[name][0]), str(fields[name][1])) for name in ("promised", "accepted"))
+            epochs = fields["promised"], fields["accepted"]
+            promised, accepted = ((int(number), str(proposer)) for number, proposer in epochs)
             return cls(
                 current, fields["id"], promised, accepted, proposal, fields["abstains"],
                 union((first, last) for first, last in fields["held"]), fields["has_leftovers"],

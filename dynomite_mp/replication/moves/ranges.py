@@ -6,6 +6,7 @@ from typing import Final
 from dynomite_mp.membership.topology import LARGEST_TOKEN
 
 Range = tuple[int, int]
+FIRST, LAST = range(2)
 Ranges = tuple[Range, ...]
 EVERYTHING: Final = ((0, LARGEST_TOKEN),)
 
@@ -13,8 +14,8 @@ EVERYTHING: Final = ((0, LARGEST_TOKEN),)
 def union(*sets: Iterable[Range]) -> Ranges:
     found: list[Range] = []
     for first, last in sorted(one for ranges in sets for one in ranges):
-        if found and first <= found[-1][1] + 1:
-            found[-1] = found[-1][0], max(last, found[-1][1])
+        if found and first <= found[-1][LAST] + 1:
+            found[-1] = found[-1][FIRST], max(last, found[-1][LAST])
         else:
             found.append((first, last))
     return tuple(found)
@@ -22,7 +23,7 @@ def union(*sets: Iterable[Range]) -> Ranges:
 
 def common(one: Ranges, other: Ranges) -> Ranges:
     pairs = ((max(first, start), min(last, end)) for first, last in one for start, end in other)
-    return union(pair for pair in pairs if pair[0] <= pair[1])
+    return union(pair for pair in pairs if pair[FIRST] <= pair[LAST])
 
 
 def without(ranges: Ranges, removed: Ranges) -> Ranges:
@@ -33,7 +34,7 @@ def without(ranges: Ranges, removed: Ranges) -> Ranges:
             found.append((at, start - 1))
             at = end + 1
         found.append((at, last))
-    return tuple(pair for pair in found if pair[0] <= pair[1])
+    return tuple(pair for pair in found if pair[FIRST] <= pair[LAST])
 
 
 def width(ranges: Iterable[Range]) -> int:

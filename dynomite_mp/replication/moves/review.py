@@ -122,7 +122,8 @@ def _check_node(
     elif differing := [name for name, value in model.settings.items() if own.settings.get(name, value) != value]:
         problem = f"has another {differing[0]} than this node", "give all nodes the same"
     if problem is not None:
-        raise TopologyError(f"{node.address} {problem[0]}", problem[1])
+        detail, hint = problem
+        raise TopologyError(f"{node.address} {detail}", hint)
 
 
 def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str, Facts], space: int) -> dict[str, Any]:

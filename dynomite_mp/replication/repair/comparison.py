@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dynomite_mp.membership.continuum import Continuum
+from dynomite_mp.replication.moves.ranges import LAST
 
 ABSENT: Final = 0
 """The digest of a key that does not exist; no value has it."""
@@ -78,7 +79,7 @@ class TokenRanges:
 
     def __contains__(self, token: int) -> bool:
         at = bisect_right(self.pairs, (token, 2**_TOKEN_BITS)) - 1
-        return at >= 0 and token <= self.pairs[at][1]
+        return at >= 0 and token <= self.pairs[at][LAST]
 
     def __bool__(self) -> bool:
         return bool(self.pairs)

@@ -365,7 +365,7 @@ class ServiceWatch:
         """Note the direct links, and return the members that have had none since their start."""
         if (node := self._sources.log_node()) is None:
             return set()
-        boots = {member: peer.newest[0] for member, peer in node.peers.all.items()}
+        boots = {member: peer.newest_boot for member, peer in node.peers.all.items()}
         self._linked_boots = {
             member: boot
             for member, boot in boots.items()

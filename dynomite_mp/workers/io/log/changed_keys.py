@@ -39,6 +39,7 @@ STORE: Final = "INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 
 Row = tuple[Any, ...]
 """The key, the following key or None, and the fields of a Change."""
+KEY, FOLLOWING, CHANGE = range(3)
 
 
 class ChangedKeysFile:
@@ -83,8 +84,9 @@ class ChangedKeysFile:
         with self._checked(), self._open() as connection:
             connection.execute(BEGIN)
             connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
-            connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, self.span[0], through))
-            self.span = self.span[0], through
+            after, _ = self.span
+            connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, after, through))
+            self.span = after, through
 
     def reset(self, seq: int) -> None:
         self.close()
@@ -96,7 +98,7 @@ class ChangedKeysFile:
         """Return the rows of these keys, and those that have a new following key."""
         rows: list[Row] = []
         for key in sorted(changes):
-            if not rows or (rows[-1][1] is not None and rows[-1][1] <= key):
+            if not rows or (rows[-1][FOLLOWING] is not None and rows[-1][FOLLOWING] <= key):
                 rows.append(self._at_or_before(key))
             before, following, *fields = rows.pop()
             rows += [(before, key, *fields)] if before != key else ()
@@ -107,7 +109,7 @@ class ChangedKeysFile:
         if self._connection is not None:
             with self._checked(), self._connection as connection:
                 connection.execute(BEGIN)
-                return {key: Change(*row[2:]) for key in keys if (row := self._at_or_before(key))[0] == key}
+                return {key: Change(*row[CHANGE:]) for key in keys if (row := self._at_or_before(key))[KEY] == key}
         return {}
 
     def page(self, start: bytes, count: int) -> dict[bytes, Change]:
@@ -116,17 +118,17 @@ class ChangedKeysFile:
                 first = self._at_or_before(start)
                 later = self._open().execute(f"{SELECT} WHERE key > ? ORDER BY key LIMIT ?", (start, count))
                 rows = [first, *map(_verified, later)]
-                is_cut = len(rows) <= count and rows[-1][1] is not None
-                if is_cut or any(before[1] != row[0] for before, row in pairwise(rows)):
+                is_cut = len(rows) <= count and rows[-1][FOLLOWING] is not None
+                if is_cut or any(before[FOLLOWING] != row[KEY] for before, row in pairwise(rows)):
                     raise sqlite3.DatabaseError("a row is missing")
-                return {row[0]: Change(*row[2:]) for row in rows[first[0] != start :][:count]}
+                return {row[KEY]: Change(*row[CHANGE:]) for row in rows[first[KEY] != start :][:count]}
         return {}
 
     def _at_or_before(self, key: bytes) -> Row:
         """Return the key's row, or the one that proves that it has none."""
         found = self._open().execute(f"{SELECT} WHERE key <= ? ORDER BY key DESC LIMIT 1", (key,))
         for row in map(_verified, found.fetchall()):
-            if (row[0] == HEAD or row[0] <= key) and (row[1] is None or key < row[1]):
+            if (row[KEY] == HEAD or row[KEY] <= key) and (row[FOLLOWING] is None or key < row[FOLLOWING]):
                 return row
         raise sqlite3.DatabaseError("a row is missing")
 

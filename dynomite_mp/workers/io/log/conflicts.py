@@ -9,6 +9,7 @@ from dynomite_mp.ipc.bulletin import ConflictCount, ConflictRow
 
 LATEST: Final = 10
 KEY_BYTES_SHOWN: Final = 60
+AT_S: Final = 3  # the field of a conflict behind its key, kind and outcome
 
 
 class ConflictTally:
@@ -22,7 +23,7 @@ class ConflictTally:
     def note(self, key: bytes, kind: str, outcome: str) -> None:
         names, latest = (kind, outcome), self._latest
         self._counts[names] = self._counts.get(names, 0) + 1
-        if latest and latest[0][0] == key and latest[0][1:3] == names:  # a hot key does not hide all others
+        if latest and latest[0][:AT_S] == (key, kind, outcome):  # a hot key does not hide all others
             latest.popleft()
         latest.appendleft((key, kind, outcome, time.time()))
 

@@ -56,8 +56,8 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
     if not places:  # a node without keys has pinned nothing
         with contextlib.suppress(TopologyError):  # only gossip depends on that file, and reports the damage
             rows = _rows(directory)
-            places = {(row[0], row[1]) for row in rows}
-            datacenter = next((row[0] for row in rows if (row[2], row[3]) == (local.host, local.port)), local.dc)
+            places = {(dc, rack) for dc, rack, *_ in rows}
+            datacenter = next((dc for dc, _, *address, _ in rows if address == [local.host, local.port]), local.dc)
     before = sum(dc == datacenter for dc, _ in places)
     now = before if finds_nodes and datacenter == local.dc else len(topology.local_dc.racks)
     if before - (now // 2 + 1) > before // 2:

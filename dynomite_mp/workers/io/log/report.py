@@ -25,8 +25,8 @@ def replica_rows(
     skews = node.clock_skews_us()
     for shard in sorted(node.shards, key=lambda one: me not in one.members):
         statuses = node.statuses(shard)
-        leader = max(statuses.values(), key=lambda one: (one.role, abs(one.term)), default=None)
-        leader = leader if leader is not None and leader.term else None
+        leader = max(statuses.values(), key=lambda one: one.precedence, default=None)
+        leader = leader if leader is not None and leader.role else None
         lags = {member: (entries, ms) for member, entries, ms in leader.lags} if leader else {}
         for member in sorted(shard.members):
             status = statuses.get(member)

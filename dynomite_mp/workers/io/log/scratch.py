@@ -25,6 +25,7 @@ CREATE INDEX by_key ON notes (key, kind, number);
 LATEST: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind = 0 ORDER BY number DESC"
 PAGE: Final = "SELECT number, sum, note FROM notes WHERE key = ? AND kind = 0 AND number > ? ORDER BY number LIMIT ?"
 OTHERS: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind > 0"
+NUMBER, SEQ, CLOCK, SUM, NOTE = range(5)  # the columns of LATEST and OTHERS
 OVERWRITTEN: Final = "DELETE FROM notes WHERE key = ? AND kind < 2 AND number < ? AND clock <= ?"
 REPLACED: Final = "DELETE FROM notes WHERE key = ? AND kind = ? AND number < ?"
 
@@ -57,19 +58,19 @@ class ScratchFile:
             lasts = {(key, int(kind)): (at, clock) for at, (key, kind, _, clock, _) in numbered if kind}.items()
             overwrite = NoteKind.OVERWRITE
             connection.executemany(OVERWRITTEN, ((key, *last) for (key, kind), last in lasts if kind == overwrite))
-            connection.executemany(REPLACED, ((*own, last[0]) for own, last in lasts if own[1] != overwrite))
+            connection.executemany(REPLACED, ((key, kind, at) for (key, kind), (at, _) in lasts if kind != overwrite))
 
     def get(self, key: bytes, since: int, most_bytes: int) -> tuple[list[bytes], tuple[int, int] | None]:
         omitted = None
         with _as_os_error():
-            rows = [row for row in self._connection.execute(OTHERS, (key,)) if row[1] > since]
+            rows = [row for row in self._connection.execute(OTHERS, (key,)) if row[SEQ] > since]
             for row in self._connection.execute(LATEST, (key,)):
-                most_bytes -= len(row[4])
-                if row[1] <= since or most_bytes < 0:
-                    omitted = row[1:3] if row[1] > since else None
+                most_bytes -= len(row[NOTE])
+                if row[SEQ] <= since or most_bytes < 0:
+                    omitted = (row[SEQ], row[CLOCK]) if row[SEQ] > since else None
                     break
                 rows.append(row)
-        return [_checked(row[4], row[3]) for row in sorted(rows)], omitted
+        return [_checked(row[NOTE], row[SUM]) for row in sorted(rows)], omitted
 
     def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
         with _as_os_error():

@@ -318,7 +318,8 @@ class LogService(LogHost):
     async def reload_from(self, datacenter: str, keys: Sequence[bytes]) -> list[bytes]:
         """Asks another datacenter for its values. Returns the keys that have not come."""
         self._awaited.update(keys)
-        for replica, own in self._by_replica(keys)[0].items():
+        owned, _ = self._by_replica(keys)
+        for replica, own in owned.items():
             self.node.want_keys(replica.shard, datacenter, own)
         self._log_path.wake()
         end_s = asyncio.get_running_loop().time() + self._context.config.timeout / 1000
@@ -348,9 +349,10 @@ class LogService(LogHost):
 
     def may_report_late(self, key: bytes) -> bool:
         """Whether this node has a replica of the key, but `tell_written` may lack a write that has its reply."""
+        owned, _ = self._by_replica([key])
         return any(
             key not in self.wanted_keys or self._me not in self.node.coordinators[self._indexes[one.shard.name]].in_sync
-            for one in self._by_replica([key])[0]
+            for one in owned
         )
 
     def rows(self) -> tuple[ReplicaRow, ...]:
