@@ -55,7 +55,7 @@ def leaderless_datacenters(answers: Answers) -> set[str]:
 
 
 class Barrier:
-    """For the replicas of one datacenter. `wait` is None once `lack_of` can judge them."""
+    """For the replicas of one datacenter. `wait` is None once `why_behind` can judge them."""
 
     def __init__(self, datacenter: str) -> None:
         self._datacenter = datacenter
@@ -71,7 +71,7 @@ class Barrier:
         except StopIteration:
             self.wait = None
 
-    def lack_of(self, node: str, answers: Answers) -> str:
+    def why_behind(self, node: str, answers: Answers) -> str:
         """Return why the node's datastore may be missing one of the writes, or ""."""
         if node not in answers:
             return "it does not report its log positions"

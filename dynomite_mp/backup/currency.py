@@ -7,10 +7,9 @@ that a node is current.
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from dynomite_mp.replication.serving import BRIEF_LAG_MS
+from dynomite_mp.replication.serving import BRIEF_LAG_MS, REMOTE_LAG_MS
 
 SERVING: Final = "serving"  # the role of a working replica in a cluster without the log
-REMOTE_LAG_MS: Final = 30_000
 
 
 def has_begun_sync(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:

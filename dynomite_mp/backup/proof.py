@@ -65,7 +65,7 @@ class Proof:
         end_s = time.monotonic() + APPLY_S
         while True:
             answers = self._cluster.positions(members)
-            found = {one: why for one in members if (why := self._barrier.lack_of(one.id, answers))}
+            found = {one: why for one in members if (why := self._barrier.why_behind(one.id, answers))}
             if not found or time.monotonic() > end_s:
                 return found
             self._progress.wait(POLL_S)

@@ -54,7 +54,7 @@ class Mode(NamedTuple):
     has_log: bool
     has_primary: bool = False
     has_c_nodes: bool = False
-    has_older_far: bool = False
+    has_older_remote: bool = False
     """A node of another datacenter supports neither transactions nor databases."""
 
 
@@ -338,8 +338,8 @@ class ReplicationMode:
         self._mesh.set_primary_links(self._is_first and state.has_primary)
         if mode.has_log:
             self.catch_up.end()
-            is_founder = self._phase is Phase.SWITCHED
-            self._log.swap(self._path, topology, [*self._mesh.links, *self.remote.links], is_founder=is_founder)
+            has_prior_keys = self._phase is Phase.SWITCHED
+            self._log.swap(self._path, topology, [*self._mesh.links, *self.remote.links], has_prior_keys=has_prior_keys)
         else:
             self._path.owners.is_logged = False
         self._on_change()

@@ -18,6 +18,7 @@ from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
 from dynomite_mp.metrics.survey import Survey
 from dynomite_mp.replication.log.shards import has_replicas
+from dynomite_mp.replication.serving import REMOTE_LAG_MS
 
 CRITICAL, WARNING, NOTE = SEVERITIES = ("critical", "warning", "note")
 RECENT_CRASH_S: Final = 30
@@ -26,7 +27,6 @@ FULL: Final = 0.99  # a full datastore hovers just below its limit
 NEARLY_FULL: Final = 0.9
 MACHINE_SHARE: Final = 0.8
 DISK_SHARE, DISK_ENOUGH_BYTES = 0.05, 1 << 30
-REMOTE_LAG_MS: Final = 30_000
 CERTIFICATE_S: Final = 14 * 86_400
 BY_DATACENTER: Final = ("read_consistency", "write_consistency")  # datacenters may choose these differently
 MIB: Final = 1 << 20

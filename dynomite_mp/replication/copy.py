@@ -64,7 +64,7 @@ Owns = Callable[[bytes], bool] | None
 class Goal(Enum):
     NONE = 0
     SYNC = 1  # the replica has no position until it is done
-    MERGE = 2  # a founder takes the leader's values, and deletes the keys that the leader has lost since
+    MERGE = 2  # prior keys get the leader's values, or are deleted if the leader has lost them since
     EXPIRY = 3  # keys with deadlines are compared with the leader's
     EVICTED = 4  # a replica that has stopped evicting takes the leader's values
 
@@ -118,7 +118,7 @@ class Copier:
         self._arrived: deque[Arrival] = deque()
         self._sent_ms = self._moved_ms = self._again_ms = 0.0
         self._reloaded: dict[bytes, None] = {}  # since no key was dirty
-        self._functions_need_room = copy.ballot.lacks_functions  # a start tries again after any refusal
+        self._functions_need_room = copy.ballot.misses_functions  # a start tries again after any refusal
 
     @property
     def trouble(self) -> str:
@@ -483,7 +483,7 @@ class Source:
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
             keys = keys[: (yield from fitting(datastore, keys))]
         writes = yield from datastore.page_values(keys, fetch.is_portable, self._env.wall_ms())
-        if self._copy.expired_ms:  # the other followers may still have these keys, so the log restates them
+        if self._copy.expired_ms:  # the other followers may still have these keys, so the log checkpoints them
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
 

@@ -20,6 +20,7 @@ from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.shards import Shard
 
 BRIEF_LAG_MS: Final = 1000  # under load, a healthy follower drops out of sync for a moment now and then
+REMOTE_LAG_MS: Final = 30_000  # with a longer lag, a datacenter counts as behind
 
 
 class ReplicaView(NamedTuple):

@@ -73,9 +73,9 @@ class Quota:
         with self._lock:
             before_s, self._filled_s = self._filled_s, self._clock()
             self._left = min(self._burst, self._left + (self._filled_s - before_s) * self._per_second)
-            if (lacking := min(cost, self._burst) - self._left) > 0:
+            if (missing := min(cost, self._burst) - self._left) > 0:
                 why = f"over the quota of {self._per_second:g} commands a second"
-                raise self._refusals.next(why, lacking / self._per_second)
+                raise self._refusals.next(why, missing / self._per_second)
             self._left -= cost
             self._refusals.end()
 

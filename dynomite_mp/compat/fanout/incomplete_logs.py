@@ -28,7 +28,7 @@ log = logging.getLogger("dynomite_mp.replication")
 AGAIN_S: Final = 5.0
 UNDER_WAY_MS: Final = 5000  # younger records may be those of writes that are just being made
 COMPARE_VERB: Final = "compare"
-LACKING_VERB: Final = "lacking"
+STALE_VERB: Final = "lacking"
 
 
 class DirtyQueues:
@@ -51,13 +51,13 @@ class DirtyQueues:
         for task in self._tasks.values():
             task.cancel()
 
-    def lacking(self) -> set[str]:
+    def known_stale(self) -> set[str]:
         """Addresses of replicas that may lack writes of which this node kept no record."""
         return stale_replicas(self._topology, self._dirty()) if self._topology is not None else set()
 
-    async def on_lacking(self) -> list[str]:
+    async def on_stale_replicas(self) -> list[str]:
         """The verb."""
-        return sorted(self.lacking())
+        return sorted(self.known_stale())
 
     def _dirty(self) -> list[str]:
         return [name for name, one in self._hints.logs().items() if one.dirty_reason]

@@ -18,7 +18,7 @@ from dynomite_mp.compat.fanout.datacenters.path import WanPath
 from dynomite_mp.compat.fanout.hint_delivery import HintQueues
 from dynomite_mp.compat.fanout.hint_queue import now_ms
 from dynomite_mp.compat.fanout.hints import Bounds, DirtyReason
-from dynomite_mp.compat.fanout.incomplete_logs import COMPARE_VERB, LACKING_VERB, DirtyQueues
+from dynomite_mp.compat.fanout.incomplete_logs import COMPARE_VERB, STALE_VERB, DirtyQueues
 from dynomite_mp.enums import Role
 from dynomite_mp.ipc import messages
 from dynomite_mp.ipc.bulletin import Bulletin
@@ -78,9 +78,9 @@ class FanoutProcess:
         self._path.set_logs(hints.queue_log, hints.log_of, hints.wrote, config.hint_age_ms_max)
         self._dirty = DirtyQueues(hints, calls, repairs.rounds.compare)
         self._catch_up = CatchUp(context, calls, hints, repairs.repair_keys)
-        calls.handlers.update({COMPARE_VERB: repairs.rounds.compare, LACKING_VERB: self._dirty.on_lacking})
-        self._before = repairs.rounds.lacking, repairs.rounds.has_writes
-        repairs.rounds.lacking, repairs.rounds.has_writes = self._dirty.lacking, self._catch_up.has_hints
+        calls.handlers.update({COMPARE_VERB: repairs.rounds.compare, STALE_VERB: self._dirty.on_stale_replicas})
+        self._before = repairs.rounds.known_stale, repairs.rounds.has_writes
+        repairs.rounds.known_stale, repairs.rounds.has_writes = self._dirty.known_stale, self._catch_up.has_hints
         self._dropped: dict[Endpoint, int] = {}  # records that io workers gave up, as far as the hint logs know
         self._replicas: list[str] = []  # of this datacenter
         self._names: set[str] = set()  # of all nodes and datacenters
@@ -136,7 +136,7 @@ class FanoutProcess:
         self._loop.remove_reader(self._path.fd)
         for verb in self._calls.handlers.keys() - self._other_verbs.keys():
             del self._calls.handlers[verb]
-        self._repairs.rounds.lacking, self._repairs.rounds.has_writes = self._before
+        self._repairs.rounds.known_stale, self._repairs.rounds.has_writes = self._before
         for name in (*self._path.figures(), "peer_connections"):
             self._context.port.slab.set_gauge(name, 0)
 

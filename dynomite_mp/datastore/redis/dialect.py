@@ -66,7 +66,7 @@ NEEDED_COMMANDS: Final = (
     ("DISCARD",),
 )  # fmt: skip
 """What replication sends besides the commands of clients, in forms that change nothing."""
-LACKS_COMMAND: Final = ("ERR unknown command", "NOPERM")
+MISSING_COMMAND: Final = ("ERR unknown command", "NOPERM")
 """The errors of a datastore that is too old for a command, or whose user may not run it."""
 NO_SUCH_DATABASE: Final = 2**31 - 1
 LARGEST: Final = "proto-max-bulk-len"
@@ -144,7 +144,7 @@ class Redis:
         errors = {str(words[0]): str(one) for words, one in zip(NEEDED_COMMANDS, replies, strict=True)}
         if waiting := next((text for text in errors.values() if text.startswith(("LOADING", "BUSY", "NOAUTH"))), ""):
             raise DatastoreUnreachable(waiting)
-        if refused := [name for name, text in errors.items() if text.startswith(LACKS_COMMAND) or "NOPERM" in text]:
+        if refused := [name for name, text in errors.items() if text.startswith(MISSING_COMMAND) or "NOPERM" in text]:
             return f"it refuses {', '.join(refused)}; allow that for datastore_user, and rename no such command"
         return (yield from self._unsuitable_version())
 
@@ -271,7 +271,7 @@ class Redis:
 
     def value(self, key: bytes) -> Question[Value | None]:
         expires_ms, content = yield from ask_all([(b"PEXPIRETIME", key), (b"DUMP", key)])
-        if isinstance(expires_ms, hiredis.ReplyError) and str(expires_ms).startswith(LACKS_COMMAND):
+        if isinstance(expires_ms, hiredis.ReplyError) and str(expires_ms).startswith(MISSING_COMMAND):
             (expires_ms,) = yield from _expiries_of_old((key,))
         if isinstance(expires_ms, int) and isinstance(content, bytes | None):
             return Value(content, expires_ms)

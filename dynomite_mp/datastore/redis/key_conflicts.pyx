@@ -11,7 +11,7 @@ from operator import itemgetter
 
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD,
-    REPLAY, RESTATE, remembered, reminder_of,
+    REPLAY, CHECKPOINT, remembered, reminder_of,
 )
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.folding import folded
@@ -81,7 +81,7 @@ cdef class KeyConflicts:
         kind = write[KIND]
         if kind == CANCELLED and is_merged:
             self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
-        if kind in (EXPECT, REPLAY, CANCELLED, RESTATE):
+        if kind in (EXPECT, REPLAY, CANCELLED, CHECKPOINT):
             return
         if is_merged:
             self.outdate(timestamp, write)
@@ -172,7 +172,7 @@ cdef class KeyConflicts:
 
     def merge(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
         kind = write[KIND]
-        if kind in (REPLAY, CANCELLED, RESTATE) or self.overwritten > timestamp:
+        if kind in (REPLAY, CANCELLED, CHECKPOINT) or self.overwritten > timestamp:
             return []
         if kind == OVERWRITE:
             return self.replaced(timestamp, write, now_ms)

@@ -88,8 +88,8 @@ class Exchanger:
             return
         self._answers_left -= 1
         number, low, high, entries, *_ = packet.body
-        lacking, wanted = self._view.compare(low, high, entries)
-        groups = batches(update.encode() for update in lacking)
+        newer, wanted = self._view.compare(low, high, entries)
+        groups = batches(update.encode() for update in newer)
         for place, group in enumerate(groups):
             self._post.send_records(source, (number, place, len(groups), [] if place else wanted), group)
 

@@ -26,7 +26,7 @@ class Timings:
     """One other member is probed per interval. Lower: faster detection, more packets (two per interval and node)."""
     answer_ms: int = 300
     """Longest wait for a direct answer; the probe is repeated after half of it. Three round trips are added."""
-    unmeasured_far_answer_ms: int = 900
+    unmeasured_remote_answer_ms: int = 900
     """The same for a node of another datacenter whose round trip was never measured."""
     relay_ms: int = 300
     """Longest wait for the answers of relays, after the direct wait."""
@@ -154,5 +154,5 @@ class RoundTrip:
     def answer_ms(self, timings: Timings, *, same_dc: bool) -> int:
         """How long to wait for this member's answer."""
         if not self.smoothed_ms:
-            return timings.answer_ms if same_dc else timings.unmeasured_far_answer_ms
+            return timings.answer_ms if same_dc else timings.unmeasured_remote_answer_ms
         return timings.answer_ms + round(3 * self.smoothed_ms)

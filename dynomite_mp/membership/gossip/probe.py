@@ -120,7 +120,7 @@ class Prober:
     def call(self, address: Address, member: Member | None, now_ms: int) -> None:
         """Ask who is at an address; the answer is noted in `answered`."""
         seq = self._post.sequence()
-        self._pending[seq] = Call(address, now_ms + self._timings.unmeasured_far_answer_ms)
+        self._pending[seq] = Call(address, now_ms + self._timings.unmeasured_remote_answer_ms)
         self._post.send(address, Kind.PING, (seq, member.node_id if member else 0), member)
 
     # -- answers -------------------------------------------------------------------------------------------------------

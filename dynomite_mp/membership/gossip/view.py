@@ -162,17 +162,17 @@ class View:
     def compare(self, low: int, high: int, entries: Iterable[Entry]) -> tuple[list[Update], list[int]]:
         """Compare ids low..high. Return the full records that the peer is missing, and the ids where it is ahead."""
         theirs = {entry[0]: (entry[1], entry[2], entry[3]) for entry in entries}
-        lacking, wanted = [], []
+        newer, wanted = [], []
         for member in self._all():
             if not low <= member.node_id <= high:
                 continue
             rank = member.boot, member.incarnation, int(_settled(member.liveness))
             other = theirs.pop(member.node_id, None)
             if other is None or other < rank:
-                lacking.append(settled_update(member))
+                newer.append(settled_update(member))
             elif other > rank:
                 wanted.append(member.node_id)
-        return lacking, wanted + [node_id for node_id in theirs if low <= node_id <= high]
+        return newer, wanted + [node_id for node_id in theirs if low <= node_id <= high]
 
     def full_update(self, ids: Iterable[int]) -> list[Update]:
         """Return the full records of those of these members that are known."""

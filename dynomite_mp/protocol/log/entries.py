@@ -29,9 +29,10 @@ CREATE: Final = 2  # the effect of SET NX or HSETNX
 EXPECT: Final = 3  # no write: a check that the key, or a field of it, has not expired at the follower; or PFCOUNT
 RELOAD: Final = 4  # no command: the effect is unknown, so followers reload the keys
 REPLAY: Final = 5  # a merge repeats an earlier write on top of an overwrite that arrived late
-RESTATE: Final = 6  # a new leader's value of a key that differed from its log
+CHECKPOINT: Final = 6  # a new leader's value of a key that differed from its log
+RESTATE: Final = CHECKPOINT
 CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
-PUBLISHED: Final = 8  # no command: a key's whole value, for the other datacenters
+SENT_VALUE: Final = 8  # no command: a key's whole value, for the other datacenters
 WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
 REMINDER: Final = RESERVED + b"reminder:"
 """Begins the reply of a CANCELLED write that is no pop. The rest is a merged write, which the merge rules keep."""
@@ -117,7 +118,7 @@ def entry_of(packed: bytes) -> Entry:
 
 
 def is_kept(write: Write) -> bool:
-    """Whether it only keeps writes for a hand-over, packed in place of its reply. Restated values have their effect."""
+    """Whether it only keeps writes for a hand-over, packed in place of its reply. A checkpoint has their effect."""
     if write[KIND] == REPLAY:
         return write[EXPECTED].startswith(KEPT)
     return write[KIND] == CANCELLED and not write[KEYS]

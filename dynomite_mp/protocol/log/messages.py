@@ -14,7 +14,7 @@ from dynomite_mp.protocol.log.entries import START, Position, Write
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 
 VERSION: Final = 2
-"""Of the protocol. Release 0.3.0 has version 1, which ends with Touch and with `Status.is_founder`."""
+"""Of the protocol. Release 0.3.0 has version 1, which ends with Touch and with `Status.has_prior_keys`."""
 
 # The kinds of a request
 READ: Final = 0
@@ -182,7 +182,7 @@ class Status(NamedTuple):
     """Of a leader: each follower, and how many entries and milliseconds it is behind."""
     remote: Sequence[Any] | None = None
     """A RemoteStatus."""
-    is_founder: bool = False
+    has_prior_keys: bool = False
     """Its keys predate the log, and are still to be merged with the leader's."""
     remains: int = Remains.NOTHING
     reach: Position = START

@@ -8,16 +8,16 @@ with the latest of those writes is asked for its whole value:
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
-    WANTED arrives                                    PUBLISHED: the whole value, to all datacenters
-    PUBLISHED has lost more to expiry than the key    PUBLISHED in return, as needed by its sender (see lifetime.pyx)
-    PUBLISHED arrives and has seen all writes here    it replaces the key; if it is only an offer, WANTED as a whole
-    PUBLISHED has not seen them                       it is ignored; the one that needs it repeats them on top of it
-    a write arrives that has not seen PUBLISHED       WANTED, to its sender
+    WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
+    SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
+    SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
+    SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
+    a write arrives that has not seen SENT_VALUE      WANTED, to its sender
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
 If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless
 it would undo a later one, and WANTED follows.
-WANTED and PUBLISHED are writes in the log, so a change of leader loses neither.
+WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -37,9 +37,9 @@ from dynomite_mp.protocol.log.entries import (
     KIND,
     MODIFY,
     OVERWRITE,
-    PUBLISHED,
     RELOAD,
     REPLAY,
+    SENT_VALUE,
     WANTED,
     Write,
     remembered,
@@ -61,7 +61,7 @@ from dynomite_mp.replication.datacenters.marks import (
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
-from dynomite_mp.replication.datacenters.shipper import by_first_key, published
+from dynomite_mp.replication.datacenters.shipper import by_first_key, sent_value
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -71,8 +71,8 @@ OFFERED_BYTES: Final = 4096
 OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
 WRITES_READ_PER_PAUSE: Final = 5000
 
-Published = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
-"""See shipper.published."""
+SentValue = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
+"""See shipper.sent_value."""
 Merged = tuple[Sequence[Write], bytes, int]
 """The writes of one operation in this shard's log, what it keeps as its reply, and its source."""
 
@@ -90,7 +90,7 @@ class Arrivals:
         self._is_filling, self._supplied = is_filling, supplied
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
-        self.to_publish: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
+        self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
         self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides lack a skipped write
         self._sender: Arrived | None = None
@@ -109,7 +109,7 @@ class Arrivals:
         by_key, merge = self._datastore.by_key, self._merger.merge
         yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
         for whole in writes:
-            if whole[KIND] == PUBLISHED:
+            if whole[KIND] == SENT_VALUE:
                 values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
@@ -167,18 +167,18 @@ class Arrivals:
             others = owners(key) if has_lost_write(page, theirs, self._own) else ()
             both_wait = theirs.supplier in self._absent and key in self._missing.keys
             verdict = self._judge(page, key, theirs, window)
-            if both_wait and verdict == Verdict(publishes=True):
+            if both_wait and verdict == Verdict(sends=True):
                 self._stale[key] = list(writes)
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
-            if verdict.publishes:
-                self.to_publish[key] = False, WHOLE
+            if verdict.sends:
+                self.to_send[key] = False, WHOLE
             if verdict.takes:
                 self._values[key] = False
             if verdict.marks is None:
                 plain += writes if verdict.takes else ()
                 continue
-            if verdict.publishes and verdict.marks.writes:
+            if verdict.sends and verdict.marks.writes:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
@@ -198,7 +198,7 @@ class Arrivals:
         ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
         verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent, asked)
         # The value may lack a write that its vector claims, and a third datacenter may have that write.
-        return verdict._replace(publishes=True) if verdict.takes and UNLIMITED in own.values() else verdict
+        return verdict._replace(sends=True) if verdict.takes and UNLIMITED in own.values() else verdict
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
@@ -231,15 +231,15 @@ class Arrivals:
         if self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)
         elif is_needed or not (is_stale or self._merger.to_want.get(key, (0, False))[WANTED_IS_NEEDED]):
-            needed, before = self.to_publish.get(key, (False, OFFER))
-            self.to_publish[key] = needed or is_needed, max(before, form)
+            needed, before = self.to_send.get(key, (False, OFFER))
+            self.to_send[key] = needed or is_needed, max(before, form)
 
-    def _take_value(self, entry: Arrived, key: bytes, fields: Published) -> list[Merged]:
+    def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
         if lifetimes.of(key, now).outlasts(theirs, now):
-            _, form = self.to_publish.get(key, (True, WHOLE))
-            self.to_publish[key] = True, max(WHOLE, form)
+            _, form = self.to_send.get(key, (True, WHOLE))
+            self.to_send[key] = True, max(WHOLE, form)
             return []
         is_needed = needed_at == place_of(self._own)
         window = self._window.keys.get(key) or KeyWindow()
@@ -308,16 +308,16 @@ class Arrivals:
             if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
-                self.to_publish.setdefault(key, (True, WHOLE))
+                self.to_send.setdefault(key, (True, WHOLE))
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
-            is_needed, _ = self.to_publish.get(key, (True, WHOLE))
+            is_needed, _ = self.to_send.get(key, (True, WHOLE))
             if is_incomplete and not is_needed:
-                del self.to_publish[key]  # its value would claim the writes that were not merged
+                del self.to_send[key]  # its value would claim the writes that were not merged
         return (yield from self._notes(sender, absent))
 
     def _notes(self, sender: int, absent: Collection[bytes]) -> Job[list[Write]]:
@@ -325,7 +325,7 @@ class Arrivals:
         is_removal = datastore.conflicts().is_removal
         writes: list[Write] = []
         for is_portable in (False, True):
-            keys = [key for key, (_, form) in self.to_publish.items() if (form == PORTABLE) is is_portable]
+            keys = [key for key, (_, form) in self.to_send.items() if (form == PORTABLE) is is_portable]
             values = by_first_key((yield from datastore.values(keys, is_portable, self._merger.now_ms)))
             if keys:
                 yield from datastore.verify()
@@ -334,12 +334,12 @@ class Arrivals:
                 if own == self._stale.get(key):  # it would only undo that write when its datacenter returns
                     continue
                 contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
-                is_needed, form = self.to_publish[key]
+                is_needed, form = self.to_send[key]
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
                 lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE], now)
                 needed_at = sender if is_needed else None
-                writes.append(published(key, () if is_offer else own, needed_at, contains, lifetime))
+                writes.append(sent_value(key, () if is_offer else own, needed_at, contains, lifetime))
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
             asked = sender if place in self._absent else place

@@ -183,8 +183,8 @@ class CatchUp:
     def _of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
         """Return the sources of the datacenters in which every shard passes that test."""
         shippers = self._shippers.values()
-        lacking = {one.remote.datacenter for one in shippers if not (one in sources and test(one, sources[one]))}
-        return {one: status for one, status in sources.items() if one.remote.datacenter not in lacking}
+        missing = {one.remote.datacenter for one in shippers if not (one in sources and test(one, sources[one]))}
+        return {one: status for one, status in sources.items() if one.remote.datacenter not in missing}
 
     @property
     def _is_undecided(self) -> bool:
@@ -222,16 +222,16 @@ class CatchUp:
         modes = {one: self._mode(one, status) for one, status in sources.items() if self._has_gap(one, status)}
         unsent, origins = {one.remote.place for one, mode in modes.items() if mode is None}, self._copy.origins
         for one, status in sources.items():
-            lacking = self._lacking(one, status, unsent)
-            if not (lacking or has_notice(status, origins)):
+            missing = self._missing(one, status, unsent)
+            if not (missing or has_notice(status, origins)):
                 continue
             if (mode := modes[one] if one in modes else self._mode(one, status)) is None:
-                self._blocked += [one] if lacking else []
+                self._blocked += [one] if missing else []
                 continue
-            self.coming = joined(self.coming, {own: last for own, last in lacking.items() if not is_base(last)})
+            self.coming = joined(self.coming, {own: last for own, last in missing.items() if not is_base(last)})
             if self._round is None:
                 logged = {**self._vector_of(one, status), status.origin: UNLIMITED}
-                self._start(mode, [one], None if lacking else logged)
+                self._start(mode, [one], None if missing else logged)
         for one, status in sources.items():
             if self._round is None and has_expired_keys(status, origins, self._positions.origin):
                 self._start(Mode.RELOADS, [one])
@@ -242,7 +242,7 @@ class CatchUp:
     def _has_gap(self, shipper: Shipper, status: RemoteStatus) -> bool:
         return self._copy.origins.get(status.origin, 0) < (status.first or 0)
 
-    def _lacking(self, shipper: Shipper, status: RemoteStatus, unsent: set[int]) -> Seen:
+    def _missing(self, shipper: Shipper, status: RemoteStatus, unsent: set[int]) -> Seen:
         place, positions = shipper.remote.place, self._positions
         mine = positions.now(place)
         found = {status.origin: status.first or 0} if self._has_gap(shipper, status) else {}
@@ -451,7 +451,7 @@ class CatchUp:
             return None
         if mode is Mode.MERGES and not own.logged and self._starts_search(own, values):
             return None
-        mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.lacking(shipper)
+        mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.missing(shipper)
         values = values._replace(floor=joined(values.floor, unnamed))  # a copied floor may hide a deletion
         own.unnamed = values.floor
         if not (own.is_full or own.logged or covers(mine, values.floor)):

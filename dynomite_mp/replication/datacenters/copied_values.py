@@ -62,7 +62,7 @@ class Verdict(NamedTuple):
     marks: Marks | None = None
     """What the log keeps of the value's history."""
     repeats: Sequence[Item] = ()
-    publishes: bool = False
+    sends: bool = False
     asks: int = 0
     """The place that has a write which the shard's positions will claim, and which the key may lack."""
 
@@ -133,7 +133,7 @@ def _compare(
     if not is_stale:
         theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:
-        return Verdict(True, theirs, publishes=is_wanted)
+        return Verdict(True, theirs, sends=is_wanted)
     unseen, new_value = theirs.unseen(mine), 0 if is_stale else theirs.unseen_value(mine)
     unnamed, items = ours.unseen(seen), window.unseen(0, seen)
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
@@ -143,25 +143,25 @@ def _compare(
     is_incomplete = not (unnamed or items) and (has_result or (is_wanted and window.awaits_value(seen.get(own, 0))))
     if not (unseen or new_value or is_incomplete):
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
-            return Verdict(publishes=is_wanted)
+            return Verdict(sends=is_wanted)
         is_kept = bool(is_wanted or unnamed or items or value)
-        return Verdict(not is_kept, publishes=is_kept)
+        return Verdict(not is_kept, sends=is_kept)
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
     if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
-        return Verdict(False, kept, publishes=True)
+        return Verdict(False, kept, sends=True)
     if is_wanted and _has_skipped(theirs, ours, window, floor, seen):
-        return Verdict(False, kept, publishes=True)
+        return Verdict(False, kept, sends=True)
     if not (unnamed or items):
         if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
             return Verdict(False, kept)
         kept.contains = seen
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value.origin == own)
-        return Verdict(True, kept, publishes=is_wanted or bool(unseen and (value or has_sent)))
+        return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent)))
     is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
     if not (unnamed or is_doubtful or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):
         overwritten = max((mark.overwritten for mark in unseen), default=0)
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    return Verdict(max((mark.clock for mark in unseen), default=0) > latest, kept, publishes=True)
+    return Verdict(max((mark.clock for mark in unseen), default=0) > latest, kept, sends=True)

@@ -378,8 +378,8 @@ class Peering:
             is_coming = is_coming or self.catch_up.coming.get(origin, 0) >= number
             return not is_coming or max(self._copy.origins.get(origin, 0), self._complete.get(origin, 0)) >= number
 
-        ready, self._repeated = self._repeated + [one for one in self._awaiting if has(one.request.payload)], []
-        self._awaiting = [one for one in self._awaiting if not has(one.request.payload)]
+        ready, self._repeated = self._repeated + [one for one in self._awaiting if has(*one.request.payload)], []
+        self._awaiting = [one for one in self._awaiting if not has(*one.request.payload)]
         is_open = self._fork is None and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
         for origin, held in list(self._held.items()) if is_open else ():
             if self._copy.origins.get(origin, 0) < self._released.get(origin, 0):
@@ -432,8 +432,8 @@ class Peering:
             return ()
         place, vector = place_of(origin), self._vector(origin, request)
         mine = {**self._positions.shared(place, self._copy.origins), origin: number}
-        lacking = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
-        is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in lacking)
+        missing = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
+        is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in missing)
         writes = self.flushes.surviving(writes, clock, moves, self._by_place[place].status)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))

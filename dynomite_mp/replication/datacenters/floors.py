@@ -31,7 +31,7 @@ class Floors:
     def note(self, source: Shipper, floor: Seen) -> None:
         self._reported[source.remote.place] = (source.target, source.incarnation), floor
 
-    def lacking(self, source: Shipper) -> Seen:
+    def missing(self, source: Shipper) -> Seen:
         """Return the part of a source's floor and copied floors that the shard's positions do not cover."""
         place, positions = source.remote.place, self._positions
         leader, floor = self._reported.get(place, (None, {}))
@@ -45,7 +45,7 @@ class Floors:
 
     def stored(self, source: Shipper) -> dict[int, int]:
         """Return the origins that record the floor of a source whose values the shard takes."""
-        return {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.lacking(source).items()}
+        return {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.missing(source).items()}
 
     def _of_source(self, source: int, mine: Seen) -> tuple[Seen, Seen]:
         """Return the floor copied from that place, and the part of it that a vector can still cover."""
@@ -80,8 +80,8 @@ class Floors:
         place, positions = source.remote.place, self._positions
         if not covers(vector, positions.floor(place)):
             return False
-        lacking = self.lacking(source)
-        return not lacking or all(
-            covers(vector, kept if covers(floor, lacking) and not positions.has_lost_marks else floor)
+        missing = self.missing(source)
+        return not missing or all(
+            covers(vector, kept if covers(floor, missing) and not positions.has_lost_marks else floor)
             for floor, kept in self._copied(place)
         )

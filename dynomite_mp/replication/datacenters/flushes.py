@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import EXPECTED, KEYS, KIND, PUBLISHED, WANTED, Write, unpack
+from dynomite_mp.protocol.log.entries import EXPECTED, KEYS, KIND, SENT_VALUE, WANTED, Write, unpack
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.origins import Slot, slot
@@ -75,9 +75,9 @@ class Flushes:
             if theirs.get(name, 0) < timestamp:
                 owns = partial(self._is_flushed, name)
                 if status is None or status.first is not None:
-                    writes = [_offer(one) if one[KIND] == PUBLISHED and owns(one[KEYS][0]) else one for one in writes]
+                    writes = [_offer(one) if one[KIND] == SENT_VALUE and owns(one[KEYS][0]) else one for one in writes]
                 if clock < timestamp:
-                    writes = [one for one in writes if one[KIND] in (PUBLISHED, WANTED) or not owns(one[KEYS][0])]
+                    writes = [one for one in writes if one[KIND] in (SENT_VALUE, WANTED) or not owns(one[KEYS][0])]
         return writes
 
     def _is_flushed(self, name: int, key: bytes) -> bool:
@@ -92,4 +92,4 @@ def _includes(outer: Sequence[tuple[int, int]], inner: Sequence[tuple[int, int]]
 
 def _offer(value: Write) -> Write:
     needed_at, _, *others = unpack(value[EXPECTED])
-    return PUBLISHED, 0, value[KEYS], b"", pack((needed_at, (), *others)), 0
+    return SENT_VALUE, 0, value[KEYS], b"", pack((needed_at, (), *others)), 0

@@ -194,8 +194,8 @@ class Forwarding:
     @property
     def expects_keys_elsewhere(self) -> bool:
         """Whether another datacenter that is running may have all keys of the shard."""
-        lacking = {datacenter_of(one.shard.members[0]) for one, _ in self._remote if not self._may_serve(one.shard)}
-        return not lacking.issuperset(self._env.remote)
+        missing = {datacenter_of(one.shard.members[0]) for one, _ in self._remote if not self._may_serve(one.shard)}
+        return not missing.issuperset(self._env.remote)
 
     def _may_serve(self, shard: Shard) -> bool:
         """A silent replica may have the keys, unless its node is known not to run."""

@@ -9,15 +9,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
     EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
     OVERWRITE,
-    PUBLISHED,
     REPLY,
     RESERVED,
-    RESTATE,
+    SENT_VALUE,
     SOURCE,
     WANTED,
     WRITES,
@@ -36,7 +36,7 @@ Seen = dict[int, int]
 
 # The fields of the reply of an operation with whole values. Only `copied_reply` adds the last two.
 VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
-# The fields of the content of a WANTED write. That of a PUBLISHED write has its lifetime at the same place.
+# The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
 
 
@@ -156,7 +156,7 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
                     place, is_needed, *_ = unpack(content)
                     own.supplier = place if is_needed else own.supplier if own.request else 0
                 own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
-                if fields or kind in (PUBLISHED, RESTATE):
+                if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)
                     own.contains = fields[VALUE_CONTAINS] if fields else own.contains
                 elif kind != WANTED:

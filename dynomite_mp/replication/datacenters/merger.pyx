@@ -11,8 +11,8 @@ from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, PUBLISHED, REMINDER, REPLAY,
-    reminder_of,
+    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, REMINDER, REPLAY,
+    SENT_VALUE, reminder_of,
 )
 
 OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
@@ -64,7 +64,7 @@ cdef class Merger:
         cdef Concurrent found
         cdef tuple write
         for write in writes:
-            for key in write[KEYS] if write[KIND] < PUBLISHED else ():
+            for key in write[KEYS] if write[KIND] < SENT_VALUE else ():
                 window = self.window.keys.get(key)
                 if window is None or len(window.all) - window.start <= FEW_WRITES:
                     continue

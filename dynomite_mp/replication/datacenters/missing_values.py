@@ -48,5 +48,5 @@ class MissingValues:
                     self.remove(keys)
 
     def to_repeat(self, known_after: int, last: int, dirty: Collection[bytes]) -> dict[bytes, int]:
-        """Return the place of each request that the log does not show, or that a restated value would hide."""
+        """Return the place of each request that the log does not show, or that a checkpointed value would hide."""
         return {key: place for key, (place, seq) in self.keys.items() if key in dirty or not known_after < seq <= last}

@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import owned_writes
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
+    CHECKPOINT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
-    PUBLISHED,
-    RESTATE,
+    SENT_VALUE,
     SOURCE,
     WANTED,
     WRITES,
@@ -212,10 +212,10 @@ class Shipper:
         writes: list[Write] = []
         for operation in entry.operations:
             own = operation[WRITES]
-            if own and own[0][KIND] == RESTATE:
+            if own and own[0][KIND] == CHECKPOINT:
                 stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
                 whole = by_first_key([write for write in own if write[KEYS] not in stale])
-                writes += [published(key, values, None, {}, Lifetime()) for key, values in whole.items()]
+                writes += [sent_value(key, values, None, {}, Lifetime()) for key, values in whole.items()]
             elif own and operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) and not is_kept(own[0]):
                 writes += [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
         if self._owns is None:
@@ -230,10 +230,10 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
     return values
 
 
-def published(
+def sent_value(
     key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime
 ) -> Write:
     """Without writes it is an offer.
     `needed_at`: the place that lacks the key. Only that one takes the value even if it has written the key meanwhile.
     `contains`: see KeyWindow."""
-    return PUBLISHED, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0
+    return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0

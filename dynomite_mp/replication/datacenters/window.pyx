@@ -19,7 +19,7 @@ from dynomite_mp.replication.datacenters.marks import (
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND, MODIFY,
-    NEW_KEY, OVERWRITE, PUBLISHED, REMINDER, REPLAY, RESTATE, WANTED, remembered, unpack,
+    NEW_KEY, OVERWRITE, SENT_VALUE, REMINDER, REPLAY, CHECKPOINT, WANTED, remembered, unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
 
@@ -38,7 +38,7 @@ cdef enum:                          # where a write comes from
 cdef enum:                          # the first fields of a note
     NOTE_SEQ, NOTE_ORIGIN, NOTE_NUMBER, NOTE_CLOCK, NOTE_NOW, NOTE_WRITE, NOTE_SOURCE
 
-cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, RESTATE, CANCELLED, PUBLISHED, WANTED})
+cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, CHECKPOINT, CANCELLED, SENT_VALUE, WANTED})
 
 
 cdef class Item:
@@ -204,7 +204,7 @@ cdef class Window:
                     self.last_flush = max(self.last_flush or (), (timestamp, rules.flush_except(())))
                 for key in write[KEYS]:
                     found = 0
-                    if source != VALUE and write[KIND] < PUBLISHED:
+                    if source != VALUE and write[KIND] < SENT_VALUE:
                         found = -1 if key in unnoted else max(present.get(key, 0), 0)
                         unnoted.discard(key)
                     self.take(key, (seq, origin, number, clock, now, write, source, source == VALUE and reply, found))
@@ -217,7 +217,7 @@ cdef class Window:
             kind = NoteKind.WRITE
             if source == COPIED or (source == VALUE and write[KIND] == OVERWRITE):
                 kind = NoteKind.TAKEN_VALUE
-            elif write[KIND] in (PUBLISHED, RESTATE):
+            elif write[KIND] in (SENT_VALUE, CHECKPOINT):
                 kind = NoteKind.SENT_VALUE
             elif write[KIND] == WANTED:
                 kind = NoteKind.VALUE_REQUEST
@@ -241,7 +241,7 @@ cdef class Window:
             window = self.note_own(item) if source == OWN else self.note_merged(item, source == VALUE, reply)
         if window is None:
             return 0
-        if source >= VALUE or write[KIND] >= PUBLISHED:
+        if source >= VALUE or write[KIND] >= SENT_VALUE:
             packed = unpack(reply)[VALUE_LIFETIME] if source >= VALUE else unpack(write[EXPECTED])[WANTED_LIFETIME]
             window.lifetime = Lifetime.unpacked(packed)
         else:
@@ -250,7 +250,7 @@ cdef class Window:
             elif found:
                 window.lifetime.note_found(found)
             window.lifetime.note(write, clock, now, self.kind)
-        if window.lifetime.first_deadline <= now and (source != OWN or write[KIND] >= PUBLISHED):
+        if window.lifetime.first_deadline <= now and (source != OWN or write[KIND] >= SENT_VALUE):
             self.expired.add(key)
         return 0
 
@@ -314,7 +314,7 @@ cdef class Window:
         kind = item.write[KIND]
         item.label = "" if kind == REPLAY else self.label_of(item.write)
         cdef KeyWindow window = self.add(item)
-        if kind == PUBLISHED or kind == RESTATE:
+        if kind == SENT_VALUE or kind == CHECKPOINT:
             note_value(window, item)
         elif kind == WANTED:
             window.wanted, window.was_needed = item.number, unpack(item.write[EXPECTED])[WANTED_IS_NEEDED]

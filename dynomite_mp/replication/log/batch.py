@@ -8,8 +8,8 @@ from dynomite_mp.protocol.log.entries import OVERWRITE, Entry, Write
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.protocol.log.slices import Keys, as_writes
 from dynomite_mp.replication.datacenters.arrivals import Arrivals
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
-from dynomite_mp.replication.log.restated_overwrites import Overwritten
 
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096

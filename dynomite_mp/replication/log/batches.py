@@ -19,10 +19,10 @@ from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    CHECKPOINT,
     KEYS,
     OVERWRITE,
     RESERVED,
-    RESTATE,
     Entry,
     Operation,
     as_kept,
@@ -53,6 +53,7 @@ from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
+from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies, shortened
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
@@ -60,7 +61,6 @@ from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
-from dynomite_mp.replication.log.restated_overwrites import as_reply
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.slow_requests import SlowRequests, log_results
 from dynomite_mp.replication.log.unlogged_overwrites import UnloggedOverwrites
@@ -125,14 +125,14 @@ class Batches:
         requests = [asked.request for asked in (self.running.asked if self.running else ()) if asked.origin == origin]
         return [one.number for one in requests if one.kind < BLIND and self._slow.may_hang(origin, one)]
 
-    def restate(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
+    def checkpoint(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
         """An entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are reserved
         names, which the entry lists among its keys."""
         copy = self._copy
         batch = Batch(self._env.wall_us())
         keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
         values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
-        writes = [(RESTATE, *write[1:]) for write in values]
+        writes = [(CHECKPOINT, *write[1:]) for write in values]
         times = as_reply(copy.unlogged)
         operations: list[Operation] = [(0, 0, batch.started_us, times, writes, AT_QUORUM)] if writes or times else []
         if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
@@ -344,7 +344,7 @@ class Batches:
         elif losing:
             writes = [write for write in writes if write[KEYS][0] not in losing]
         written = work.keys
-        if request.number <= self._copy.origins.get(origin, 0) and self._unlogged.are_restated:
+        if request.number <= self._copy.origins.get(origin, 0) and self._unlogged.are_checkpointed:
             work, written = self._executor.prepare_writes(as_kept(writes)), []
         elif losing or overtaking is not None:
             work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
@@ -360,8 +360,8 @@ class Batches:
         loaded = self._exchange.history.loaded
         for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
             batch.add(self._executor.prepare_writes(writes), origin, request.number, request.timestamp, reply, source)
-        if batch.arrivals is not None:  # so that a restart publishes them too
-            batch.journal.update(batch.arrivals.to_publish)
+        if batch.arrivals is not None:  # so that a restart sends them too
+            batch.journal.update(batch.arrivals.to_send)
         batch.remote_writes += len(request.payload[REMOTE_WRITES])
         batch.remote_writes += (self._exchange.history.loaded - loaded) // LOADED_PER_WRITE
         batch.origins[origin] = request.number
@@ -391,7 +391,7 @@ class Batches:
             batch.arrivals, page, merged = found
             for writes, reply, source in merged:
                 batch.add(self._executor.prepare_writes(writes), 0, 0, page.values.clock, reply, source)
-            batch.journal.update(batch.arrivals.to_publish)
+            batch.journal.update(batch.arrivals.to_send)
             batch.origins |= page.origins | ({0: 0} if batch.journal else {})
             batch.is_sent = page.is_last
             yield from self._run(batch)

@@ -1,7 +1,7 @@
 """The winner of an election that has the longest log, but not the values of all its keys.
 
 That happens when a datastore replays the log after a deadline has passed, or when its clock is ahead. A leader would
-restate those keys or write them anew, and so replace them at a replica that still has them. So the winner only passes
+checkpoint those keys or write them anew, and replace them at a replica that still has them. So the winner only passes
 its log on to that replica, which then leads.
 """
 
@@ -29,7 +29,7 @@ def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_cl
 
 def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
     term, seq = status.position
-    is_fit = status.can_lead and status.contents <= Contents.AHEAD and not (status.unmerged or status.is_founder)
+    is_fit = status.can_lead and status.contents <= Contents.AHEAD and not (status.unmerged or status.has_prior_keys)
     return is_fit and not status.sync and copy.log.first <= seq + 1 <= copy.log.last and copy.log.term_at(seq) == term
 
 

@@ -46,8 +46,8 @@ def verdict(
         holders = [one for one, status in voters.items() if status.contents == Contents.UNKNOWN or not has_data]
         first_choice = next((one for one in preferred if one in holders and voters[one].can_lead), candidate)
         is_best = candidate in holders and candidate == first_choice
-        is_founded = not has_data and _has_all(shard, own, voters)  # they have voted in a first election before
-        return Verdict.FIRST if (are_all or is_founded) and is_best else Verdict.NO
+        have_voted = not has_data and _has_all(shard, own, voters)  # they have voted in a first election before
+        return Verdict.FIRST if (are_all or have_voted) and is_best else Verdict.NO
     if _has_all(shard, own, voters):
         return Verdict.CLEAN
     if not are_all or any(_has_all(shard, status, voters) for status in voters.values()):
@@ -154,6 +154,6 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     """Among replicas that may lead, the highest stands first. It is the fittest one that leaves the least to merge and
     to reload."""
     holds = status.contents <= Contents.AHEAD, status.position > START
-    is_clean = not (status.is_dirty or status.is_founder)
+    is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = status.handicap < Handicap.EXPIRED_EARLY, not status.may_have_evicted, -status.handicap
     return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)

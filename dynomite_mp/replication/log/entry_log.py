@@ -17,6 +17,7 @@ from dynomite_mp.datastore.interface import ALL_KEYS as ALL_KEYS
 from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
+    CHECKPOINT,
     COMMAND,
     EPOCH,
     EXPECT,
@@ -27,11 +28,10 @@ from dynomite_mp.protocol.log.entries import (
     NEW_KEY,
     ORIGIN,
     OVERWRITE,
-    PUBLISHED,
     RELOAD,
     REPLAY,
     REPLY,
-    RESTATE,
+    SENT_VALUE,
     SEQ_BITS,
     SOURCE,
     START,
@@ -50,12 +50,12 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes, as_writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
+from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY as BLIND_REPLY
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, checkpointed_in, in_reply
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.ports import Change, Changes, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
-from dynomite_mp.replication.log.restated_overwrites import BLIND_REPLY as BLIND_REPLY
-from dynomite_mp.replication.log.restated_overwrites import Overwritten, in_reply, restated_in
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -63,7 +63,7 @@ TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
-KEEP_THE_VALUE: Final = frozenset({EXPECT, PUBLISHED, WANTED, RESTATE})
+KEEP_THE_VALUE: Final = frozenset({EXPECT, SENT_VALUE, WANTED, CHECKPOINT})
 FLUSH_KEY: Final = ALL_KEYS + b"%d"
 """Its row has the last flush or swap of that database."""
 UNKNOWN_KEY: Final = ALL_KEYS + b"?"
@@ -113,7 +113,7 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
 
 class ChangeTable(RebasedChanges):
     """A row's timestamp is that of the key's last write. A read or an eviction neither raises nor lowers it.
-    Nor does a restated value: its overwrites come with their own times (restated_overwrites.py).
+    Nor does a checkpointed value: its overwrites come with their own times (checkpointed_overwrites.py).
 
     A log that is only read needs no `datastore`.
     """
@@ -141,7 +141,7 @@ class ChangeTable(RebasedChanges):
         has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
         others = {ALL_KEYS} if has_note else set(entry.absent)
         unwritten = entry.present | dict.fromkeys(entry.absent, NEW_KEY)
-        for operation in (*entry.operations, *restated_in(entry)):
+        for operation in (*entry.operations, *checkpointed_in(entry)):
             keys: list[bytes] = []
             for write in unkept(operation[WRITES]):
                 if self._keeps_value(write, unwritten):
@@ -275,7 +275,7 @@ class EntryLog:
                 after = page[-1].seq
                 yield page
 
-    def founded_us(self) -> int:
+    def began_us(self) -> int:
         """Return when the first elected leader began, or 0. Every leader finds the same time, so it names the log."""
         entries = (one for page in self.pages(0) for one in page)
         return next((one.clock for one in entries if role_of(one.term) is Role.LEADER and one.clock), 0)

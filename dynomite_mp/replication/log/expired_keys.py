@@ -39,4 +39,4 @@ def suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision, 
 
 def _may_catch_up(status: Status) -> bool:
     """A replica knows its contents only once its datastore is open. One that needs a sync may have outdated values."""
-    return (status.contents < Contents.LOST or not status.is_open) and not (status.sync or status.is_founder)
+    return (status.contents < Contents.LOST or not status.is_open) and not (status.sync or status.has_prior_keys)

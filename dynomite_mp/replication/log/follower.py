@@ -7,8 +7,9 @@
 The replica's Copier (replication.copy) fetches values meanwhile: those of dirty keys, and those of a sync. A sync
 copies only the changed keys if the replica's position is on the leader's history, and the leader knows those keys.
 
-A founder, whose keys predate the log, follows from the first entry, so that the shard has a majority at once. While it
-follows, it hands its keys to the leader, and then takes the leader's values. It serves no reads until that is done.
+Prior keys are those that predate the log. A replica with such keys follows from the first entry, so that the shard has
+a majority at once. Meanwhile it hands its keys to the leader, and then takes the leader's values. It serves no reads
+until that is done.
 """
 
 import logging
@@ -152,7 +153,7 @@ class Follower:
             return job
         if self._hand_over is not None and (job := self._hand_over.next_job()):
             return job
-        is_exact = copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
+        is_exact = copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.has_prior_keys or copy.expired_ms)
         is_exact = is_exact and not copy.ballot.may_have_evicted
         if self._source.fetches and is_exact and (job := self._source.next_job()):
             return job
@@ -164,7 +165,7 @@ class Follower:
         if copy.has_moved_keys:
             copy.has_moved_keys = False
             copier.note_moved_keys()
-            if copy.ballot.is_founder:  # keys may have moved behind its own scan too
+            if copy.ballot.has_prior_keys:  # keys may have moved behind its own scan too
                 self._hand_over_keys(self._joined)
         if self._hand_over is not None and self._hand_over.is_done:
             self._hand_over = None
@@ -190,7 +191,7 @@ class Follower:
         self._copier.stop()
         if goal is Goal.MERGE:
             log.info("shard %s: this replica's keys are merged with the leader's", self._name)
-            copy.promise(is_founder=False)
+            copy.promise(has_prior_keys=False)
         elif goal is Goal.EVICTED:
             log.info("shard %s: the keys that it may have evicted are reloaded", self._name)
             copy.promise(may_have_evicted=False)
@@ -210,9 +211,9 @@ class Follower:
 
     def _match(self, log_info: LogInfo) -> Job[None] | None:
         copy = self._copy
-        if copy.contents is Contents.UNKNOWN and self._env.limits.is_founder:
-            copy.promise(is_founder=True)
-        if copy.contents is Contents.UNKNOWN and not copy.ballot.is_founder:
+        if copy.contents is Contents.UNKNOWN and self._env.limits.has_prior_keys:
+            copy.promise(has_prior_keys=True)
+        if copy.contents is Contents.UNKNOWN and not copy.ballot.has_prior_keys:
             self.trouble = HAS_FOREIGN_KEYS
             return None
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
@@ -224,7 +225,7 @@ class Follower:
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
-        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.is_founder and needs_sync)
+        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.has_prior_keys and needs_sync)
         if has_own and not self._has_handed_over:
             if self._hand_over is None:
                 self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, fork)
@@ -240,7 +241,7 @@ class Follower:
         if self._has_keys is None:
             return self._look_for_keys()
         is_listed = is_known and copy.has_position and log_info.known_after is not None and fork >= log_info.known_after
-        is_listed = is_listed and not copy.ballot.is_founder and copy.ballot.base == log_info.base
+        is_listed = is_listed and not copy.ballot.has_prior_keys and copy.ballot.base == log_info.base
         if is_listed and fork < copy.log.last:
             return self._roll_back(fork)
         passes = [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys]
@@ -265,8 +266,8 @@ class Follower:
         if self._copier.goal is Goal.SYNC and copy.ballot.base != log_info.base:
             copy.promise(base=log_info.base)
             self._copier.sync_all_keys()
-        elif copy.ballot.is_founder or copy.ballot.base != log_info.base:
-            copy.promise(is_founder=True, base=log_info.base)
+        elif copy.ballot.has_prior_keys or copy.ballot.base != log_info.base:
+            copy.promise(has_prior_keys=True, base=log_info.base)
             self._hand_over_keys(log_info)
         self._start(log_info)
 
@@ -312,7 +313,7 @@ class Follower:
         yield from copy.save()
         copy.log.reset(log_info.terms, log_info.last)
         self._lower_unmerged(log_info.last)
-        copy.promise(base=log_info.base, is_founder=False)
+        copy.promise(base=log_info.base, has_prior_keys=False)
         copy.mark_dirty([FUNCTIONS, *dirty], log_info.last + 1)
         self._copier.start(Goal.SYNC, passes)
         self._start(log_info)
@@ -321,7 +322,7 @@ class Follower:
         copy, copier, packed = self._copy, self._copier, self._take_unapplied(most)
         entries = [sliced_entry(one, Entry) for one in packed]
         yield from copy.apply(entries, packed, not copier.is_idle and copier.goal is Goal.SYNC and copier.is_scanning)
-        if (copy.ballot.is_founder or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
+        if (copy.ballot.has_prior_keys or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
             self._doubt_results(entries)
         self._note_applied(entries)
 

@@ -68,7 +68,7 @@ DROPS_COPIED: Final = (
 
 
 class HandOver:
-    """`fork` is the last entry that this replica's log shares with the leader's. It is None for a founder that follows
+    """`fork` is the last entry that this replica's log shares with the leader's. It is None for a replica that follows
     the leader meanwhile, and so has only keys to hand over."""
 
     def __init__(
@@ -114,7 +114,7 @@ class HandOver:
         self._name = shard.name
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
-        self._cursor = 0 if ballot.is_founder else None
+        self._cursor = 0 if ballot.has_prior_keys else None
 
     def _skip_flushed(self, place: int, after: int) -> int:
         """Return the entry before the last flush of a cache. Send that flush if the log has dropped it."""
@@ -227,8 +227,8 @@ class HandOver:
         self._unsent = None
         if (page[0].seq if page else self._copy.log.last + 1) > self._read + 1 and not self._has_gap:
             self._note_gap()
-        lacks_skipped = self._unmerged_after < min(self._after, self._copy.log.first - 1)
-        if lacks_skipped and self._copy.has_position and not (page or self._has_gap):
+        misses_skipped = self._unmerged_after < min(self._after, self._copy.log.first - 1)
+        if misses_skipped and self._copy.has_position and not (page or self._has_gap):
             self._changed_from = b""
         self._read = max(page[-1].seq if page else 0, self._read)
         for entry in page or ():
@@ -343,6 +343,6 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
 
 
 def _whole(operation: Operation) -> Operation:
-    """With its writes, if a merge has put them aside because restated values had their effect."""
+    """With its writes, if a merge has put them aside because checkpointed values had their effect."""
     first = operation[WRITES][0]
     return (*operation[:4], unpack(kept_in(first)), operation[SOURCE]) if is_kept(first) else operation

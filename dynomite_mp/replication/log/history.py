@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
+    CHECKPOINT,
     COMMAND,
     CREATE,
     DATABASE,
@@ -26,10 +27,9 @@ from dynomite_mp.protocol.log.entries import (
     NUMBER,
     ORIGIN,
     OVERWRITE,
-    PUBLISHED,
     REPLAY,
     REPLY,
-    RESTATE,
+    SENT_VALUE,
     SOURCE,
     TIMESTAMP,
     WRITES,
@@ -105,8 +105,8 @@ class StoredReplies:
             for operation in (operation for entry in page for operation in entry.operations):
                 if operation[ORIGIN] == origin:
                     found[operation[NUMBER]] = operation
-                elif operation[WRITES] and operation[WRITES][0][KIND] == RESTATE:
-                    _forget_restated(found, {write[KEYS][0] for write in operation[WRITES]})
+                elif operation[WRITES] and operation[WRITES][0][KIND] == CHECKPOINT:
+                    _forget_checkpointed(found, {write[KEYS][0] for write in operation[WRITES]})
             scan.seq = page[-1].seq
         return found[number][REPLY] if number in found else None
 
@@ -121,7 +121,7 @@ class StoredReplies:
             scan.is_used = False
 
 
-def _forget_restated(found: dict[int, Operation], keys: set[bytes]) -> None:
+def _forget_checkpointed(found: dict[int, Operation], keys: set[bytes]) -> None:
     """A new leader may have lacked the effect of these operations, so their replies may not hold."""
     for number in [at for at, one in found.items() if any(not keys.isdisjoint(write[KEYS]) for write in one[WRITES])]:
         del found[number]
@@ -172,7 +172,7 @@ class Merge:
         self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
         self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
         self._highest: dict[int, int] = {}  # the request number of each origin
-        self._restated: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
+        self._checkpointed: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
         self._since, self._first = since, copy.log.first
         self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
@@ -202,10 +202,10 @@ class Merge:
             insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
                 self._oldest_us = timestamp
-            if writes and writes[0][KIND] == RESTATE:
+            if writes and writes[0][KIND] == CHECKPOINT:
                 keys = {write[KEYS][0] for write in writes}
                 for own, last in entry.origins.items():
-                    self._restated.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
+                    self._checkpointed.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
             if timestamp < self._concurrent_us and source != self._source:
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
@@ -214,7 +214,7 @@ class Merge:
                     self.note_flush(timestamp)
                     if self._copy.datastore.flush_rules and source != self._source:
                         self._flushed_us = max(self._flushed_us, timestamp)
-                for key in write[KEYS] if write[KIND] < PUBLISHED else ():
+                for key in write[KEYS] if write[KIND] < SENT_VALUE else ():
                     is_merged = source == self._source
                     if is_merged and not self._since:
                         self._merged.add(key)
@@ -323,11 +323,11 @@ class Merge:
         return is_shared
 
     def _has_effect(self, operation: Operation) -> bool:
-        """A leader's datastore can have executed a request that its log lacks. It has then restated those keys."""
+        """A leader's datastore can have executed a request that its log lacks. It has then checkpointed those keys."""
         origin, number = operation[ORIGIN], operation[NUMBER]
         return any(
             origin == own and number in numbers and all(keys.issuperset(write[KEYS]) for write in operation[WRITES])
-            for own, numbers, keys in self._restated
+            for own, numbers, keys in self._checkpointed
         )
 
     def writes_for(

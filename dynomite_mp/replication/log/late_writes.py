@@ -28,6 +28,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, rows_about
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
@@ -35,7 +36,6 @@ from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overtaking import Later, Overtaking
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
-from dynomite_mp.replication.log.restated_overwrites import restated_in
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -83,7 +83,7 @@ class MissedWrites:
         self.overtaking = Overtaking(copy.datastore, origin, outbox)
         self._overwrites: dict[bytes, Overwrite] = {
             key: (timestamp, origin, copy.clean + 1, is_blind)
-            for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader restates nothing
+            for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader checkpoints nothing
             for key in overwritten
         }
         self.known_us = began_us
@@ -106,7 +106,7 @@ class MissedWrites:
             self.known_us = min(self.known_us, max(times) or self.known_us)
             self.overtaking.read(entry, attempts.get(entry.seq, {}))
             operations = () if self._keys.isdisjoint(entry.keys) else entry.operations
-            for origin, _, timestamp, reply, writes, _ in (*operations, *restated_in(entry)):
+            for origin, _, timestamp, reply, writes, _ in (*operations, *checkpointed_in(entry)):
                 replaced = self._keys.intersection(key for one in writes if one[KIND] == OVERWRITE for key in one[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
         return self.scan.seq >= log.last

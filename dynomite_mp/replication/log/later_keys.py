@@ -7,12 +7,12 @@ from dynomite_mp.datastore.interface import Ranges
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    CHECKPOINT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     RESERVED,
-    RESTATE,
     Entry,
     Write,
     entry_of,
@@ -69,7 +69,7 @@ class LaterKeys:
             note = self._keys.update if when >= self.timestamp else self._keys.difference_update
             note_late = self._late.update if is_late else self._late.difference_update
             for write in writes if source != FROM_REMOTE_VALUE else ():
-                if write[KIND] != RESTATE and self._rules.is_whole(write):
+                if write[KIND] != CHECKPOINT and self._rules.is_whole(write):
                     note(write[KEYS])
                     note_late(write[KEYS])
 

@@ -56,7 +56,7 @@ cdef class Leader:
     cdef _answer(self)
 
     @cython.locals(progress=Progress)
-    cdef list _lacking(self, int64_t seq)
+    cdef list _behind(self, int64_t seq)
 
     @cython.locals(answer=Answer)
     cdef _reply(self, Unanswered unanswered, bint is_early)

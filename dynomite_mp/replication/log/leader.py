@@ -53,7 +53,7 @@ from dynomite_mp.replication.log.shards import Shard, datacenter_of
 log = logging.getLogger("dynomite_mp.io")
 
 LATE_MS: Final = 8
-RESTATED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
+CHECKPOINTED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
@@ -158,7 +158,7 @@ class Leader:
             self._copy.trim(min(self._keep_from(), self._source.keep_from), self._env.limits)
         self._copy.log.compact()
         if self.is_elected and self._copy.dirty:
-            return self._restate()
+            return self._checkpoint()
         if self.is_leaving:
             self._env.has_update |= self.is_idle  # it steps down now, and not at the next heartbeat
             return None
@@ -173,7 +173,7 @@ class Leader:
     def _remote_job(self, exchange: Peering) -> Job[None] | None:
         if (origins := exchange.new_origins()) is not None:
             self._copy.origins = self._copy.origins_with((origins,))
-            return self._restate()
+            return self._checkpoint()
         return self._execute(entry) if (entry := self._batches.remote_entry()) else exchange.next_job()
 
     def _before_clients(self, job: Job[None]) -> Job[None]:
@@ -189,16 +189,16 @@ class Leader:
             yield from copy.read_origins()
         if self.is_elected:
             has_lost_position = not copy.has_position
-            needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > RESTATED_KEYS_MOST
+            needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
             if needs_rebase and not (yield from rebase(self._env, copy, self._source)):
                 return
             if self.exchange is not None:
                 yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)
-            yield from self._restate()
+            yield from self._checkpoint()
             if copy.ballot.unmerged_from:
                 self._early = copy.log.last
-            if copy.ballot.is_founder:
-                copy.promise(is_founder=False, base=self._env.host.nonce())
+            if copy.ballot.has_prior_keys:
+                copy.promise(has_prior_keys=False, base=self._env.host.nonce())
                 yield from copy.save()
             copy.promise(remembers=True)
         self._first = copy.log.last + (not self.is_elected)
@@ -212,16 +212,16 @@ class Leader:
         """No reachable replica has the keys that expired early here. The followers compare theirs with these."""
         copy, doubts = self._copy, self._copy.expiry_doubts
         log.warning("shard %s: no replica is sure to have all keys with deadlines; this one's count", self._name)
-        yield from self._restate([EXPIRED + b"%d" % copy.expired_ms])
+        yield from self._checkpoint([EXPIRED + b"%d" % copy.expired_ms])
         if doubts == copy.expiry_doubts:
             copy.expired_ms = 0
             yield from copy.save()
         self._env.has_update = True
 
-    def _restate(self, notes: Sequence[bytes] = ()) -> Job[None]:
+    def _checkpoint(self, notes: Sequence[bytes] = ()) -> Job[None]:
         """Puts this replica's values of its dirty keys into the log."""
         copy = self._copy
-        batch = yield from self._batches.restate(notes)
+        batch = yield from self._batches.checkpoint(notes)
         assert batch.entry is not None
         keys, is_behind = list(copy.dirty), copy.clean < copy.log.last or copy.contents is not Contents.EXACT
         if not is_behind:  # the record's journal says the same
@@ -429,7 +429,7 @@ class Leader:
         while self._uncommitted and self._uncommitted[0][SEQ] <= seq:
             self._uncommitted.popleft()
         if not copy.ballot.log_id:
-            copy.promise(log_id=copy.log.founded_us() or self._env.host.nonce())
+            copy.promise(log_id=copy.log.began_us() or self._env.host.nonce())
             self._env.has_update = True
         if copy.ballot.unmerged_from and seq >= self._early and not self._is_degraded():
             copy.promise(unmerged_from=0, unmerged_origin=0)
@@ -451,7 +451,7 @@ class Leader:
                     break
                 if level == AT_EVERY_DATACENTER and self.exchange is not None and first.seq > self.exchange.confirmed:
                     break
-                if late := self._lacking(first.seq):
+                if late := self._behind(first.seq):
                     first.ready_ms = now_ms if first.ready_ms is None else first.ready_ms
                     if now_ms < first.ready_ms + LATE_MS:
                         break
@@ -461,7 +461,7 @@ class Leader:
                 assert level == AT_ANY or (first.seq <= copy.commit and first.round <= self._confirmed)
                 self._reply(waiting.popleft(), first.seq > copy.commit)
 
-    def _lacking(self, seq: int) -> list[str]:
+    def _behind(self, seq: int) -> list[str]:
         """Return the in-sync followers that have not applied this entry."""
         found = []
         for member, progress in self._followers.items():

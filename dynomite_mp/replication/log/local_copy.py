@@ -34,11 +34,11 @@ from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role,
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
-from dynomite_mp.replication.log.restated_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
@@ -225,7 +225,7 @@ class LocalCopy:
         overwrites: Sequence[Overwritten] = (),
     ) -> bytes:  # fmt: skip
         ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
-        base = -1 if self.ballot.is_founder else self.ballot.base
+        base = -1 if self.ballot.has_prior_keys else self.ballot.base
         return with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
@@ -267,15 +267,15 @@ class LocalCopy:
             self.origins = self.origins_with(entry.origins for entry in page)
             yield from self.datastore.pause()
 
-    def open(self, latest_ms: int, *, is_founder: bool) -> Job[None]:
+    def open(self, latest_ms: int, *, has_prior_keys: bool) -> Job[None]:
         """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
-        than `latest_ms`. `is_founder`: see Limits. A scan for later logs would prolong the pause of that switch."""
+        than `latest_ms`. `has_prior_keys`: see Limits. A scan for later logs would prolong the pause of that switch."""
         if (noted_ms := self._disk.noted_clock_ms) > latest_ms:  # from a full disk, or from the datastore's start
             self.note_jump(noted_ms)
             self._disk.note_clock(0)
         stored = yield from self.datastore.open()
         record = record_in(stored)
-        if not (is_founder or (record and self.ballot.log_id)):
+        if not (has_prior_keys or (record and self.ballot.log_id)):
             yield from self._later_logs.require_none()
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
@@ -295,7 +295,7 @@ class LocalCopy:
                 self.note_early_expiry(UNLIMITED)
             elif record.expired_ms:
                 self.note_early_expiry(record.expired_ms)
-            if self.has_position and not self.ballot.is_founder and record.base not in (None, self.ballot.base):
+            if self.has_position and not self.ballot.has_prior_keys and record.base not in (None, self.ballot.base):
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)
             elif self.has_position:
@@ -401,7 +401,7 @@ class LocalCopy:
     # ---- a follower's changes
 
     def adopt(self, terms: Sequence[tuple[int, int]]) -> Job[None]:
-        """A founder takes its own keys as the start of the leader's log. `is_founder` says that they may differ."""
+        """Take the replica's own keys as the start of the leader's log. `has_prior_keys` says that they may differ."""
         self.log.reset(terms, FIRST_BEHIND_KEYS - 1)
         self.contents = Contents.EXACT
         yield from self.save()
@@ -435,7 +435,7 @@ class LocalCopy:
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in _lowest_first(applied.dirty).items():
                 self.mark_dirty((key,), since)
-            if applied.is_torn and self.has_position:  # it must not restate that part; only a reload ends MIXED
+            if applied.is_torn and self.has_position:  # it must not checkpoint that part; only a reload ends MIXED
                 self.contents = Contents.MIXED
                 self.mark_dirty((ORIGINS,), seq)
             yield from self.datastore.save(self.record(term, seq, journal, origins, None, overwrites), applied.partial)
@@ -456,8 +456,8 @@ class LocalCopy:
             record = self._record(term, seq, (), stored, self.dirty, self.origins)
             applied = yield from self.datastore.apply([entry], (), record, False)
             refused, self.refusal = refused | applied.dirty, applied.refusal or self.refusal
-        if (lacks_functions := refused.pop(FUNCTIONS, None) is not None) or FUNCTIONS in asked:
-            self.promise(lacks_functions=lacks_functions)
+        if (misses_functions := refused.pop(FUNCTIONS, None) is not None) or FUNCTIONS in asked:
+            self.promise(misses_functions=misses_functions)
         due = list(refused)
         if refused and self.has_position and may_be_partial(writes, refused):
             self.contents = Contents.MIXED
@@ -470,7 +470,7 @@ class LocalCopy:
             yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
         self._ahead, self.unlogged = (self._ahead, self.unlogged) if left else (START, [])
-        return [*refused, FUNCTIONS] if lacks_functions else refused.keys()
+        return [*refused, FUNCTIONS] if misses_functions else refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
         """Drops the entries behind `seq`, which the leader does not have. Their keys become dirty."""

@@ -19,7 +19,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
-MERGES_KEPT: Final = 8  # each has an open file, and each page of a founder is a merge of its own
+MERGES_KEPT: Final = 8  # each has an open file, and each page of prior keys is a merge of its own
 
 
 @dataclass(slots=True)

@@ -41,8 +41,8 @@ from dynomite_mp.protocol.log.entries import (
     Write,
 )
 from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement
-from dynomite_mp.replication.log.restated_overwrites import restated_in
 
 Head = tuple[int, int, int, int, bytes | None]
 """An operation's entry, its place there, its origin, timestamp and reply."""
@@ -93,7 +93,7 @@ class Overtaking:
 
     def read(self, entry: Entry, attempts: Mapping[tuple[int, int], Attempts]) -> None:
         absent = self._open.keys() & entry.absent
-        for place, (origin, number, when, reply, writes, _) in enumerate((*entry.operations, *restated_in(entry))):
+        for place, (origin, number, when, reply, writes, _) in enumerate((*entry.operations, *checkpointed_in(entry))):
             is_blind = reply == BLIND_REPLY
             if is_blind and origin == self._origin:
                 self._note_deadlines((key, one[DEADLINE]) for one in writes for key in one[KEYS])

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten
 from dynomite_mp.replication.log.entry_log import BLIND_REPLY as BLIND_REPLY
 from dynomite_mp.replication.log.entry_log import EntryLog
-from dynomite_mp.replication.log.restated_overwrites import Overwritten
 
 Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""

@@ -34,7 +34,7 @@ class Limits(NamedTuple):
     preferred: Sequence[str] = ()
     """The nodes in the order in which fan-out chose the primary. The first with keys wins a shard's first election,
     because clients have seen its values."""
-    is_founder: bool = False
+    has_prior_keys: bool = False
     """This node has switched from fan-out, so its keys are merged even if it misses the first election."""
 
 

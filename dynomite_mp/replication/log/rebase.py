@@ -1,4 +1,4 @@
-"""A new leader that cannot restate its dirty keys, or has no position, starts the log anew from its datastore.
+"""A new leader that cannot checkpoint its dirty keys, or has no position, starts the log anew from its datastore.
 
 No entries lead to its keys, so every follower needs a full sync. A leader with a position first moves the keys of its
 entries into the table of changed keys, so that it can still order the writes of outboxes and hand-overs.

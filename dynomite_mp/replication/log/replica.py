@@ -124,7 +124,7 @@ class Replica(Jobs):
         status = Status(
             ballot.log_id, ballot.epoch, self._leader, 0, copy.position, copy.acknowledged,
             copy.log.position_at(copy.commit), copy.contents, bool(copy.dirty), self._is_open and not self.is_resting,
-            self._can_lead, max(unmerged, bool(ballot.unmerged_from)), is_founder=ballot.is_founder,
+            self._can_lead, max(unmerged, bool(ballot.unmerged_from)), has_prior_keys=ballot.has_prior_keys,
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
@@ -296,12 +296,12 @@ class Replica(Jobs):
         self._trouble = trouble
 
     def _open(self) -> Job[None]:
-        copy = self.copy
+        copy, limits = self.copy, self._env.limits
         before = copy.position
         self._copier.stop()  # the datastore may have lost what was copied, and its cursors
         self.source.end_scans()
         try:
-            yield from copy.open(self._env.wall_ms() + self._env.limits.skew_ms, is_founder=self._env.limits.is_founder)
+            yield from copy.open(self._env.wall_ms() + limits.skew_ms, has_prior_keys=limits.has_prior_keys)
             yield from self._note_what_it_may_lose()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
@@ -412,9 +412,9 @@ class Replica(Jobs):
         if not (ballot.is_member or is_first) or self._has_foreign_log or self._is_other_log(sender):
             return
         if request.epoch > ballot.epoch or (request.epoch == ballot.epoch and ballot.voted_for in ("", sender)):
-            self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_founding())
+            self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_first_election())
             if request.position == START and self.copy.contents is Contents.UNKNOWN:
-                self.copy.promise(is_founder=True)
+                self.copy.promise(has_prior_keys=True)
             self._note_empty_start(request.position)
             self._env.send(sender, self.shard.name, Vote(request.epoch, self.status()))
 
@@ -659,7 +659,7 @@ class Replica(Jobs):
         is_trusted = not (self._clock_error_us or self.copy.may_miss_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched
         is_current = self._env.me in status.in_sync and self.copy.clean >= status.commit[SEQ]
-        self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.is_founder)
+        self._set_readable(is_trusted and is_matched and is_current and not self.copy.ballot.has_prior_keys)
 
     def _may_go_on(self, role: Leader, statuses: dict[str, Status]) -> bool:
         me, now_ms = self._env.me, self._env.now_ms
@@ -751,7 +751,7 @@ class Replica(Jobs):
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._env.limits.preferred)
 
-    def _is_founding(self) -> bool:
+    def _is_first_election(self) -> bool:
         return all(map(is_new, self.statuses().values()))
 
     def _seek_votes(self, voters: dict[str, Status], better: int, highest: int) -> None:
@@ -770,7 +770,8 @@ class Replica(Jobs):
             self._stand(epoch, is_fencing)
 
     def _stand(self, epoch: int, is_fencing: bool) -> None:
-        self._enter(epoch, self._env.me, is_member=True, remembers=self.copy.ballot.remembers or self._is_founding())
+        remembers = self.copy.ballot.remembers or self._is_first_election()
+        self._enter(epoch, self._env.me, is_member=True, remembers=remembers)
         end_ms = self._election.now_ms + (2 + self._host.nonce() % 100 / 50) * self._election.period_ms
         self._campaign, self._may_stand_ms = Campaign(is_fencing, end_ms), None
         self._ask_for_votes(self._campaign)
@@ -789,7 +790,7 @@ class Replica(Jobs):
             if self._job is not None and self.role is None:  # its last transaction may still change what it holds
                 return
             has_wrong_clock = self.shard.name in self._env.irreplaceable
-            has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would restate expired keys
+            has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would checkpoint expired keys
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
             successor = better_holder(self.copy, votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
@@ -849,5 +850,5 @@ def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
 
 def _is_fit(status: Status, most: Handicap) -> bool:
     """Whether a follower could take over once it has caught up, without the leader executing anything for it."""
-    needs_more = status.sync or status.unmerged or status.is_founder or status.contents >= Contents.LOST
+    needs_more = status.sync or status.unmerged or status.has_prior_keys or status.contents >= Contents.LOST
     return status.can_lead and not needs_more and status.handicap <= most

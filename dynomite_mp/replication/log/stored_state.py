@@ -9,8 +9,8 @@ from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.protocol.log.entries import EPOCH, START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, is_later_epoch
 from dynomite_mp.protocol.log.packing import with_checksum
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
-from dynomite_mp.replication.log.restated_overwrites import Overwritten
 
 if TYPE_CHECKING:
     from dynomite_mp.replication.log.entry_log import EntryLog
@@ -46,7 +46,7 @@ class Record(NamedTuple):
     expired_ms: int = 0
     """Keys with deadlines up to this time may have expired early; 0: none."""
     base: int | None = None
-    """That of the ballot, or -1 for a founder. A merge changes keys without entries, so no replay repeats it."""
+    """That of the ballot, or -1 with prior keys. A merge changes keys without entries, so no replay repeats it."""
     may_have_evicted: bool = False
     """As in the ballot, for the same reason."""
     jump_ms: int = 0
@@ -58,7 +58,7 @@ class Record(NamedTuple):
     missing: dict[bytes, tuple[int, int]] | None = None
     """See datacenters/missing_values.py."""
     overwrites: Sequence[Overwritten] = ()
-    """Those of that transaction and of the dirty keys; see restated_overwrites.py."""
+    """Those of that transaction and of the dirty keys; see checkpointed_overwrites.py."""
     link: bytes = b""
     """To the record that this one replaces. datastore/position_chain.py expects it just before the checksum."""
     checksum: bytes = b""
@@ -80,14 +80,14 @@ class Ballot:
     """It knows what it has acknowledged. False while its files may be incomplete, until it has caught up."""
     floor: Position = START
     """It has acknowledged entries up to here, whatever it holds now."""
-    is_founder: bool = False
+    has_prior_keys: bool = False
     """It voted when no replica had a position, so its keys belong to this cluster and are still to be merged."""
     unmerged_from: int = 0
     """The first entry whose replies did not wait for a majority; 0: none."""
     unmerged_origin: int = 0
     """The origin under which those entries are handed to a leader; 0: the next hand-over chooses one."""
     base: int = 0
-    """Changes when a founder is elected before its keys are merged. A follower with another one merges again."""
+    """Changes when a replica is elected with unmerged prior keys. A follower with another base merges again."""
     decision: Decision = Decision()  # noqa: RUF009  # it is immutable
     has_lost_writes: bool = False
     """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
@@ -106,7 +106,7 @@ class Ballot:
     """Its datastore was empty, and it voted for a candidate without a position in this epoch. 0: never."""
     copied: Position = START
     """The log's last entry when its files were found to be copies. The original may have handed over all up to it."""
-    lacks_functions: bool = False
+    misses_functions: bool = False
     """Its datastore has refused the function libraries of a sync. A dirty key would keep the replica from serving."""
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:

@@ -30,7 +30,8 @@ def is_exact(replica: Replica) -> bool:
     is_led = (isinstance(role, Leader) and role.is_elected and role.term == copy.log.term) or (
         isinstance(role, Follower) and role.is_matched
     )
-    return is_led and copy.contents is Contents.EXACT and not (copy.dirty or copy.ballot.is_founder or copy.expired_ms)
+    may_differ = copy.dirty or copy.ballot.has_prior_keys or copy.expired_ms
+    return is_led and copy.contents is Contents.EXACT and not may_differ
 
 
 def _objection(replica: Replica) -> str:

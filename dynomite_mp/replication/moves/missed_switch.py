@@ -21,6 +21,7 @@ from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    CHECKPOINT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -28,7 +29,6 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     RELOAD,
     RESERVED,
-    RESTATE,
     SOURCE,
     WRITES,
     Operation,
@@ -177,7 +177,8 @@ class OldWrites:
                 continue
             if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
                 self._add_flush(timestamp)
-            parts = [one for whole in writes if whole[KIND] < RESTATE for one in self._store.by_key(whole) if one[KEYS]]
+            changes = (whole for whole in writes if whole[KIND] < CHECKPOINT)
+            parts = [one for whole in changes for one in self._store.by_key(whole) if one[KEYS]]
             parts = [one for one in parts if self._survives(one[KEYS][0], timestamp)]
             for kind, _, (key, *_), *_ in parts:
                 if kind == RELOAD or key in self._whole:

@@ -189,14 +189,14 @@ class Descent:
 # ---- the judgement ---------------------------------------------------------------------------------------------------
 
 
-def judge(replicas: Mapping[str, KeyState], lacking: Container[str] = ()) -> tuple[str, ...]:
+def judge(replicas: Mapping[str, KeyState], known_stale: Container[str] = ()) -> tuple[str, ...]:
     """Return the replicas that differ from most others. In a tie, a value wins over no value, and then the first.
 
     A replica that has evicted the key neither votes nor is stale. Replicas that are known to have missed writes
-    (`lacking`) have no vote, unless that holds for all of them.
+    (`known_stale`) have no vote, unless that holds for all of them.
     """
     kept = {name: state for name, state in replicas.items() if state.expires_ms != EVICTED_MS}
-    voters = [state for name, state in kept.items() if name not in lacking]
+    voters = [state for name, state in kept.items() if name not in known_stale]
     if not voters:  # any of them may have lost the key
         voters = [state for state in kept.values() if state.digest != ABSENT]
     winner = max(voters, key=lambda state: (_agreeing(state, voters), state.digest != ABSENT), default=KeyState())

@@ -104,7 +104,7 @@ class Outlook:
     peers: tuple[Peer, ...] = ()
     shards: tuple[OwnShard, ...] = ()
     """This node's shards in the replication log."""
-    lacks_quorum: bool = False
+    has_no_quorum: bool = False
     """Its shards cannot serve the consistency level. That becomes an obstacle only if it lasts."""
     is_behind: bool = True
     """Its datastore may be missing more than the last moment's writes."""
@@ -200,7 +200,7 @@ class ServiceWatch:
 
     def _is_unchanged(self, now_s: float) -> bool:
         """Return whether an idle node can keep its outlook. Building one is most of what such a node costs."""
-        is_calm = not (self.outlook.obstacle or self.outlook.lacks_quorum or self._refusing_until_s)
+        is_calm = not (self.outlook.obstacle or self.outlook.has_no_quorum or self._refusing_until_s)
         if not is_calm or now_s >= self._looked_s + RENEW_S or self._sources.log_node() is None:
             return False
         return self._inputs() == self._seen
@@ -273,7 +273,7 @@ class ServiceWatch:
         if has_given_up and not self._is_first:
             return bool(self.outlook.obstacle) or self.outlook.cannot_elect
         if not self._is_first:
-            return bool(self.outlook.obstacle) or self.outlook.lacks_quorum or len(self._shards) == 1
+            return bool(self.outlook.obstacle) or self.outlook.has_no_quorum or len(self._shards) == 1
         members = {member_of(one.node): one for one in self._sources.members()}
         return serving.obstacle_of(self._views(self._me, members)) is not None
 
@@ -448,4 +448,4 @@ def _essence(outlook: Outlook) -> object:
     contacts = [one.contact for one in outlook.peers if one.member in outlook.masters or one.is_reader]
     routes = {one.member: one.via for one in outlook.peers if one.via}
     nodes = outlook.masters, contacts, routes, outlook.unreachable_places
-    return outlook.obstacle, outlook.lacks_quorum, outlook.cannot_elect, outlook.is_behind, nodes
+    return outlook.obstacle, outlook.has_no_quorum, outlook.cannot_elect, outlook.is_behind, nodes

@@ -413,8 +413,8 @@ class IoWorker(Worker):
         self._relay.heard(number, answer)
 
     def _note_older(self) -> None:
-        has_older_near = any(link.is_older for link in self._mesh.links)
-        self._path.command_path.has_older_nodes = has_older_near or self._mode.mode.has_older_far
+        has_older_local = any(link.is_older for link in self._mesh.links)
+        self._path.command_path.has_older_nodes = has_older_local or self._mode.mode.has_older_remote
 
     def _on_peer_change(self, link: PeerLink) -> None:
         if link.is_for_primary:

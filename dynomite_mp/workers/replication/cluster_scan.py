@@ -198,7 +198,7 @@ class ClusterScan:
 
         async def state_at(node: Node) -> float:
             try:
-                if await self._lacks(node) == AWAY:
+                if await self._staleness(node) == AWAY:
                     return AWAY
                 return float(await self._calls.call(node.address, "best_state", *scope[:3]))
             except CallError:  # an earlier release does not know the question
@@ -212,9 +212,9 @@ class ClusterScan:
                 raise BetterPlacedError(node.address)
 
     async def _state_of(self, node: Node, scope: Scope) -> float:
-        return max(await self._lacks(node), DOUBTED if places.place_of(node) in scope.doubted else WHOLE)
+        return max(await self._staleness(node), DOUBTED if places.place_of(node) in scope.doubted else WHOLE)
 
-    async def _lacks(self, node: Node) -> float:
+    async def _staleness(self, node: Node) -> float:
         if node.is_local:
             return await self._misses_keys()
         try:
@@ -237,7 +237,7 @@ class ClusterScan:
         task = asyncio.ensure_future(asked)
         try:
             while not (await asyncio.wait([task], timeout=SILENT_S))[0]:
-                if await self._lacks(node) > worst and not task.done():
+                if await self._staleness(node) > worst and not task.done():
                     raise CallError(f"{node.address} does not answer")
             return task.result()
         finally:

@@ -14,15 +14,15 @@
 
 /* The kinds of an entry */
 #define EMPTY 0     /* the first entry of a leader that has no dirty key */
-#define RESTATE 1   /* the first entry of a leader that has one: the key's whole value */
+#define CHECKPOINT 1   /* the first entry of a leader that has one: the key's whole value */
 #define INCREMENT 2
-#define INCLUDED 3  /* a merged request whose effect an earlier RESTATE has already; it writes nothing */
+#define INCLUDED 3  /* a merged request whose effect an earlier CHECKPOINT has already; it writes nothing */
 
 typedef Entry {
     unsigned term : 4;
     unsigned kind : 2;
-    unsigned requests : 4; /* its request; of a RESTATE, the requests in the leader's `origins` that its log lacks */
-    unsigned value : 4     /* of a RESTATE */
+    unsigned requests : 4; /* its request; of a CHECKPOINT, the requests in the leader's `origins` that its log lacks */
+    unsigned value : 4     /* of a CHECKPOINT */
 }
 
 typedef Log {
@@ -30,7 +30,7 @@ typedef Log {
     Entry at[LENGTH]
 }
 
-hidden byte k, position, shared, result, logged, restated, answerable;
+hidden byte k, position, shared, result, logged, checkpointed, answerable;
 
 #define SAME_ENTRY(a, b) (a.term == b.term && a.kind == b.kind && a.requests == b.requests && a.value == b.value)
 
@@ -87,20 +87,20 @@ inline find_shared(one, other, seq) {
 /* Reads the entries behind `after`. It sets
  *   result       the key's value
  *   logged       the requests that have an entry
- *   restated     the requests that a RESTATE names
- *   answerable   the logged requests that no RESTATE follows, so that their stored replies hold
+ *   checkpointed     the requests that a CHECKPOINT names
+ *   answerable   the logged requests that no CHECKPOINT follows, so that their stored replies hold
  */
 inline read_log(one, after) {
     result = 0;
     logged = 0;
-    restated = 0;
+    checkpointed = 0;
     answerable = 0;
     for (k : after .. one.last - 1) {
         if
-        :: one.at[k].kind == RESTATE ->
+        :: one.at[k].kind == CHECKPOINT ->
             result = one.at[k].value;
-            restated = restated | one.at[k].requests;
-            answerable = (FORGET_RESTATED -> 0 : answerable)
+            checkpointed = checkpointed | one.at[k].requests;
+            answerable = (FORGET_CHECKPOINTED -> 0 : answerable)
         :: else ->
             result = result | (one.at[k].kind == INCREMENT -> one.at[k].requests : 0);
             logged = logged | one.at[k].requests;

@@ -202,9 +202,9 @@ inline lead() {
     led_by[me.epoch] = self;
     read_log(me.log, 0);
     if
-    :: IS_DIRTY && RESTATE_DIRTY_KEYS ->
-        printf("%d restates its key\n", self);
-        log_and_send(me, RESTATE, me.origins & ~logged, me.value)
+    :: IS_DIRTY && CHECKPOINT_DIRTY_KEYS ->
+        printf("%d checkpoints its key\n", self);
+        log_and_send(me, CHECKPOINT, me.origins & ~logged, me.value)
     :: else -> log_and_send(me, EMPTY, 0, 0)
     fi;
     me.contents = EXACT;
@@ -421,10 +421,10 @@ inline follow(which) {
     fi
 }
 
-/* A request that only a RESTATE names is logged without a write, so that the leader can hand it over in its turn. */
+/* A request that only a CHECKPOINT names is logged without a write, so that the leader can hand it over in its turn. */
 inline merge(leader, is_killed) {
     if
-    :: restated & wanted && RESTATED_IDS -> log_and_send(leader, INCLUDED, wanted, 0)
+    :: checkpointed & wanted && CHECKPOINTED_IDS -> log_and_send(leader, INCLUDED, wanted, 0)
     :: else ->
         increment(leader, wanted);
         if
@@ -442,7 +442,7 @@ inline hand_over(leader, is_killed) {
         kills + is_killed <= KILLS ->
         find_own(leader.log, leader.log.last);
         read_log(leader.log, (IDS_BEFORE_FORK -> 0 : shared));
-        wanted = own & ~(MERGE_BY_ID -> logged : 0) & ~(LOG_RESTATED -> 0 : restated);
+        wanted = own & ~(MERGE_BY_ID -> logged : 0) & ~(LOG_CHECKPOINTED -> 0 : checkpointed);
         wanted = wanted & -wanted; /* one at a time; increments commute */
         if
         :: wanted ->
@@ -472,7 +472,7 @@ inline apply(is_skipped, is_killed) {
         :: is_skipped -> printf("%d cannot apply its write, so the key is dirty\n", self); skipped_writes++
         :: !is_skipped && !IS_DIRTY && sent[me.term].at[j].kind == INCREMENT ->
             increment(me, sent[me.term].at[j].requests)
-        :: !is_skipped && !IS_DIRTY && sent[me.term].at[j].kind == RESTATE -> me.value = sent[me.term].at[j].value
+        :: !is_skipped && !IS_DIRTY && sent[me.term].at[j].kind == CHECKPOINT -> me.value = sent[me.term].at[j].value
         :: else
         fi;
         me.origins = me.origins | sent[me.term].at[j].requests;
@@ -490,7 +490,7 @@ inline reload() {
         printf("%d reloads its key\n", self);
         read_log(me.log, 0);
         me.value = result;
-        me.origins = logged | restated;
+        me.origins = logged | checkpointed;
         me.contents = EXACT;
         me.clean = me.log.last
     }
@@ -538,7 +538,7 @@ inline go_back(seq) {
     j = seq;
     truncate(me.log, j);
     read_log(me.log, 0);
-    me.origins = logged | restated;
+    me.origins = logged | checkpointed;
     me.value = result;
     me.clean = j
 }

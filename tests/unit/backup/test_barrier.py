@@ -24,8 +24,8 @@ def test_a_write_is_followed_from_an_outbox_to_the_replica():
     assert "no leader has confirmed" in reason(barrier, a=leader, b=node(4))
     assert "no majority has" in reason(barrier, a=leader, c=node(4, outbox=(1, 2), has_unmerged=True))
     assert not reason(barrier, a=node(5, leads=True), c=node(4, outbox=(1, 9)))
-    assert "entry 5" in barrier.lack_of("b", {"b": node(4)})
-    assert not barrier.lack_of("b", {"a": node(9, leads=True), "b": node(5)})
+    assert "entry 5" in barrier.why_behind("b", {"b": node(4)})
+    assert not barrier.why_behind("b", {"a": node(9, leads=True), "b": node(5)})
 
 
 def test_a_leader_without_a_majority_proves_nothing():

@@ -90,7 +90,7 @@ class ClusterCommands:
 
     def _is_down(self, session: Session) -> bool:
         """A node in a minority would name itself for all slots. That helps only a client that reads at DC_ONE."""
-        is_in_minority = self._cannot_serve and self._watch.outlook.lacks_quorum
+        is_in_minority = self._cannot_serve and self._watch.outlook.has_no_quorum
         return is_in_minority and session.read_consistency is not Consistency.DC_ONE
 
     def _owners(self, session: Session, describe: Callable[[SlotMap], Reply]) -> bytes:

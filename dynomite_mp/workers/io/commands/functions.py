@@ -103,22 +103,22 @@ class Functions:
 
     def _function(self, name: bytes) -> Function | None:
         function = self._functions.get(name.lower())
-        if function is None or function[0] not in self._outdated:
+        if function is None or function.code not in self._outdated:
             return function
-        return self._libraries.set_by_client(self._outdated[function[0]]) or function[0], function[1], function[2]
+        return function._replace(code=self._libraries.set_by_client(self._outdated[function.code]) or function.code)
 
     def as_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL into a script. Return it unchanged if its writes cannot be replicated, or need not be."""
         if self._context.is_alone or self._context.command_path.has_older_nodes or words[0].lower() == b"fcall_ro":
             return words
         function = self._function(words[1])
-        text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function[2] else b""
+        text = script_of(*function) if function and words[2].isdigit() and b"no-writes" not in function.flags else b""
         return [b"EVAL", text, *words[2:]] if text else words
 
     def as_any_script(self, words: list[bytes]) -> list[bytes]:
         """Turn FCALL or FCALL_RO into a script even if it only reads. A call that the datastore will refuse is kept."""
         function, is_read_only = self._function(words[1]), words[0].lower() == b"fcall_ro"
-        if function is None or not words[2].isdigit() or (is_read_only and b"no-writes" not in function[2]):
+        if function is None or not words[2].isdigit() or (is_read_only and b"no-writes" not in function.flags):
             return words
         text = script_of(*function)
         return [b"EVAL_RO" if is_read_only else b"EVAL", text, *words[2:]] if text else words
@@ -127,7 +127,7 @@ class Functions:
         """Return whether the function currently has the flag no-writes in the local datastore."""
         listed = await self._listed()
         function = None if is_error(listed) else functions_in(listed).get(name.lower())
-        return function is not None and b"no-writes" in function[2]
+        return function is not None and b"no-writes" in function.flags
 
     def counts(self) -> tuple[int, int]:
         """Return the numbers of libraries and of functions in the last listing."""

@@ -84,7 +84,7 @@ class MemcacheDispatcher:
         broadcasts.handlers |= {
             "flush": self._flush_here,
             "flush_shards": self._flush_shards,
-            "flush_far_shards": self._flush_far_shards,
+            "flush_far_shards": self._flush_remote_shards,
             "has_older_peers": self._has_older_peers,
             "watch_delayed_flush": self._watch_delayed_flush,
             "time_in": self._time_in,
@@ -327,7 +327,7 @@ class MemcacheDispatcher:
         outboxes = self._service.node.outboxes
         return outboxes.is_confirmed(self._serials.setdefault(number, outboxes.serial))
 
-    def _flush_far_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
+    def _flush_remote_shards(self, number: int, datacenter: str, until_s: float) -> bytes | None:
         """Flush the shards that this node leads, for a client in another datacenter. A late request is ignored."""
         now_s = self._time_in(datacenter)
         is_wanted = datacenter != self.context.config.datacenter and now_s is not None and now_s < until_s

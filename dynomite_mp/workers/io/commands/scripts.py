@@ -257,14 +257,14 @@ class Scripts:
         At a quorum level it fails at a partitioned node, because the client would get NOSCRIPT at its next node.
         """
         context = self._context
-        if self._lacks_majority(session):
+        if self._has_no_majority(session):
             return error_line("no_majority")
         if is_error(reply := await context.ask_datastore(session, *words)):
             return reply
         await context.broadcasts.ask(context.whom_to_tell(session), verb, *args)
-        return error_line("outcome_unknown") if self._lacks_majority(session) else reply
+        return error_line("outcome_unknown") if self._has_no_majority(session) else reply
 
-    def _lacks_majority(self, session: Session) -> bool:
+    def _has_no_majority(self, session: Session) -> bool:
         if not self._context.command_path.is_logged or session.write_consistency == Consistency.DC_ONE:
             return False
         peers = self._watch.look().peers

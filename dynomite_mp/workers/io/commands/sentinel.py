@@ -313,7 +313,7 @@ class Sentinel:
 
     @property
     def _is_in_minority(self) -> bool:
-        return self._watch.outlook.lacks_quorum and self._watch.outlook.obstacle not in ("", STARTING, STOPPING)
+        return self._watch.outlook.has_no_quorum and self._watch.outlook.obstacle not in ("", STARTING, STOPPING)
 
     @property
     def _must_close_clients(self) -> bool:

@@ -125,6 +125,6 @@ def _role(member: str, status: Status | None, leader: Status | None) -> str:
         return "no leader"
     if status.contents >= Contents.LOST:
         return "full sync" if status.contents == Contents.LOST else "unknown data"
-    if status.is_founder or status.sync:
+    if status.has_prior_keys or status.sync:
         return "full sync"
     return "follower" if member in leader.in_sync else "catching up"

@@ -71,7 +71,7 @@ class WorkerLog:
     def node(self) -> LogNode | None:
         return self._service.node if self._service is not None else None
 
-    def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink], *, is_founder: bool) -> None:
+    def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink], *, has_prior_keys: bool) -> None:
         """To be called when the data path has the route table of that topology."""
         if self._service is not None and not self._views.is_member:
             self.close()
@@ -80,7 +80,7 @@ class WorkerLog:
             if self._context.index:
                 leave_log_to_first_worker(path)
                 return
-            limits = limits_of(self._context.config)._replace(preferred=self.preferred, is_founder=is_founder)
+            limits = limits_of(self._context.config)._replace(preferred=self.preferred, has_prior_keys=has_prior_keys)
             self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
             self._service.set_timeout(self._timeout_ms)

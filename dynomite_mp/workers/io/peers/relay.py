@@ -130,36 +130,36 @@ class Relay:
     async def tell(self, whom: str, broadcast: bytes, subjects: Collection[Subject] = ()) -> bytes:
         """Send a broadcast to the audience `whom`. Return the answers that came in time, concatenated."""
         loop = asyncio.get_running_loop()
-        near: dict[int, asyncio.Future[bytes]] = {}
+        local: dict[int, asyncio.Future[bytes]] = {}
         if whom in questions.WITH_OWN_NODE:
             for worker in self.workers:
                 number = next(self._numbers)
-                near[number] = self._asked[number] = loop.create_future()
+                local[number] = self._asked[number] = loop.create_future()
                 self._to_worker(worker, number, broadcast)
         if whom == questions.ALL_NODES_LOCAL_ANSWERS:
             whom = questions.OWN_DATACENTER
             for way in self._ways.get(REMOTE_NODES, ()):
                 self._queue(way, broadcast, subjects)
-        far = {self._queue(way, broadcast, subjects): way for way in self._ways.get(whom, ())}
-        await self._wait(dict(zip(near.values(), self.workers, strict=False)), far, len(broadcast))
-        for number in near:
+        remote = {self._queue(way, broadcast, subjects): way for way in self._ways.get(whom, ())}
+        await self._wait(dict(zip(local.values(), self.workers, strict=False)), remote, len(broadcast))
+        for number in local:
             self._asked.pop(number, None)
-        return b"".join(answer.result() for answer in (*near.values(), *far) if answer.done())
+        return b"".join(answer.result() for answer in (*local.values(), *remote) if answer.done())
 
     async def _wait(
-        self, near: Mapping[asyncio.Future[bytes], int], far: Mapping[asyncio.Future[bytes], Way], size_bytes: int
+        self, local: Mapping[asyncio.Future[bytes], int], remote: Mapping[asyncio.Future[bytes], Way], size_bytes: int
     ) -> None:
         """A reachable node also gets the time that the transfer may take."""
         clock, transfer_s = asyncio.get_running_loop().time, size_bytes / BYTES_PER_MS_LEAST / 1000
-        awaited, until_s = {*near, *(answer for answer, way in far.items() if not way.is_late)}, clock() + ANSWER_S
+        awaited, until_s = {*local, *(answer for answer, way in remote.items() if not way.is_late)}, clock() + ANSWER_S
         while awaited and (awaited := (await asyncio.wait(awaited, timeout=LOOK_AGAIN_S))[1]):
             is_over = clock() >= until_s
-            for answer in awaited & far.keys():
-                may_arrive = clock() < until_s + transfer_s and far[answer].place not in self._unreachable
-                if (is_over and not may_arrive) or self._is_down(far[answer]):
-                    far[answer].is_late = True
+            for answer in awaited & remote.keys():
+                may_arrive = clock() < until_s + transfer_s and remote[answer].place not in self._unreachable
+                if (is_over and not may_arrive) or self._is_down(remote[answer]):
+                    remote[answer].is_late = True
                     awaited.remove(answer)
-            awaited -= {one for one in awaited & near.keys() if is_over or near[one] in self._ended_workers()}
+            awaited -= {one for one in awaited & local.keys() if is_over or local[one] in self._ended_workers()}
 
     def _is_down(self, way: Way) -> bool:
         """Either sign alone is not enough: a busy node may be silent, and a running one may lose a connection."""

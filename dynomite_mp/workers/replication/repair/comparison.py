@@ -37,8 +37,8 @@ ROWS_PER_PASS: Final = 200_000
 class Comparison:
     """One repair run.
 
-    Trees are compared only with the `compared` peers, but all peers are asked about a key that differs. `lacking` are
-    the replicas that this node knows to have missed writes.
+    Trees are compared only with the `compared` peers, but all peers are asked about a key that differs. `known_stale`
+    are the replicas that this node knows to have missed writes.
     """
 
     def __init__(
@@ -51,14 +51,14 @@ class Comparison:
         token_of: Callable[[bytes], int],
         *,
         compared: Iterable[str] | None = None,
-        lacking: Collection[str] = (),
+        known_stale: Collection[str] = (),
         rate: int,
         repair: Repair | None,
     ) -> None:
         self._name = name
         self._trees = trees
         self._rate = rate
-        self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, lacking=lacking)
+        self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, known_stale=known_stale)
         self._compared = [peer.address for peer in peers] if compared is None else list(compared)
         self._databases: dict[str, int] = {}  # by peer: how many both nodes serve
         self._with_lag = False  # in the trees
@@ -71,7 +71,7 @@ class Comparison:
         for part in self._passes(leaves):
             suspects = await self._suspects(part)
             if suspects:  # ask only now: a replica may have come back meanwhile, and may know of others
-                await asyncio.gather(*(self._ask_lacking(address) for address in list(self._keys.peers)))
+                await asyncio.gather(*(self._ask_for_stale(address) for address in list(self._keys.peers)))
                 self._keys.with_lag = await self._have_own_version(self._keys.peers)
             for some in parts(suspects, KEYS_AT_ONCE):
                 await self._keys.run(some)
@@ -91,15 +91,15 @@ class Comparison:
             return bytes(await self._keys.call(address, "datastore_version"))
         return b""
 
-    async def _ask_lacking(self, address: str) -> None:
+    async def _ask_for_stale(self, address: str) -> None:
         """Ask a peer which replicas have missed writes. If the call fails, leave the peer out of the repair.
 
         An older peer that does not know the verb stays in.
         """
-        answer = await self._keys.attempt(address, self._lacking_at(address))
-        self._keys.lacking.update(answer or ())
+        answer = await self._keys.attempt(address, self._stale_at(address))
+        self._keys.known_stale.update(answer or ())
 
-    async def _lacking_at(self, address: str) -> list[str]:
+    async def _stale_at(self, address: str) -> list[str]:
         with contextlib.suppress(UnknownVerbError):
             return list(await self._keys.call(address, "lacking"))
         return []

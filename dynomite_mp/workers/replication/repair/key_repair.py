@@ -76,7 +76,7 @@ class Found:
 class KeyRepair:
     """Checks and repairs the keys of one repair.
 
-    The replicas of a key are the peers whose ranges contain its token. `lacking` are those known to have missed writes.
+    The replicas of a key are the peers whose ranges contain its token. Those in `known_stale` have missed writes.
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class KeyRepair:
         repair: Repair | None,
         *,
         settle_s: float,
-        lacking: Collection[str] = (),
+        known_stale: Collection[str] = (),
     ) -> None:
         self.peers = {peer.address: peer for peer in peers}
         self._local = local
@@ -100,7 +100,7 @@ class KeyRepair:
         self._token_of = token_of
         self._repair = repair
         self._settle_s = settle_s
-        self.lacking = set(lacking)
+        self.known_stale = set(known_stale)
         self.with_lag = False
         """Digests include the lag of consumer groups."""
         self.found = Found()
@@ -124,7 +124,7 @@ class KeyRepair:
     def _as_lost(self, states: States) -> States:
         """A datastore that evicts reports every missing key as evicted. If it has missed writes, it gets them all."""
         return {
-            address: KeyState() if address in self.lacking and state.expires_ms == EVICTED_MS else state
+            address: KeyState() if address in self.known_stale and state.expires_ms == EVICTED_MS else state
             for address, state in states.items()
         }
 
@@ -133,7 +133,7 @@ class KeyRepair:
         groups: dict[tuple[str, tuple[str, ...]], list[bytes]] = {}  # by the stale replica and its sources
         for key, all_states in different.items():
             for states in self._by_datacenter(all_states) if are_apart else [all_states]:
-                stale = self.lacking & states.keys() if are_changing else judge(states, self.lacking)
+                stale = self.known_stale & states.keys() if are_changing else judge(states, self.known_stale)
                 fresh = tuple(one for one in states if one not in stale and states[one].expires_ms != EVICTED_MS)
                 for address in stale if fresh else ():
                     groups.setdefault((address, fresh), []).append(key)

@@ -79,7 +79,7 @@ class Repairs:
         local, peers = replicas(self._topology)
         repair = KeyRepair(
             local, peers, self._trees, self._calls, self._token_of, self._repair, settle_s=SETTLE_S,
-            lacking=[local.address],
+            known_stale=[local.address],
         )  # fmt: skip
         await repair.run(keys)
         return not repair.found.silent

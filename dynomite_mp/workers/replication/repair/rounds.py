@@ -81,7 +81,7 @@ class RepairRounds:
         self._next_round_ms = 0
         self._row: RepairRow | None = None
         self._read_before = 0
-        self.lacking: Callable[[], Collection[str]] = frozenset  # addresses of replicas
+        self.known_stale: Callable[[], Collection[str]] = frozenset  # addresses of replicas
         self.has_writes: Callable[[], Awaitable[bool]] = _yes  # whether this node has received all its hints
 
     def swap(self, topology: Topology) -> None:
@@ -176,7 +176,7 @@ class RepairRounds:
         self._read_before = self._trees.keys_read
         self._comparison = Comparison(
             f"{local.address}/{run}", local, peers, self._trees, self._calls, self._token_of,
-            compared=compared, lacking=self.lacking(), rate=self._settings.rate, repair=self._repair,
+            compared=compared, known_stale=self.known_stale(), rate=self._settings.rate, repair=self._repair,
         )  # fmt: skip
         self._slab.count("repair_runs")
         self._task = asyncio.get_running_loop().create_task(self._run(self._comparison, self._row))

@@ -68,7 +68,7 @@ def test_local_health_stays_in_its_bounds():
 def test_the_wait_follows_the_measured_round_trip():
     round_trip = RoundTrip()
     assert round_trip.answer_ms(LAN, same_dc=True) == LAN.answer_ms
-    assert round_trip.answer_ms(LAN, same_dc=False) == LAN.unmeasured_far_answer_ms
+    assert round_trip.answer_ms(LAN, same_dc=False) == LAN.unmeasured_remote_answer_ms
     round_trip.measured(100)
     assert round_trip.answer_ms(LAN, same_dc=False) == LAN.answer_ms + 300
     for _ in range(50):

@@ -51,7 +51,7 @@ def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a
     waiting = Mock(wraps=KeyWindow(), items=[], marks=None, awaits_value=lambda number: number < 3)
     windows = KeyWindow(), waiting
     verdicts = [judge(page, Marks({writer: Mark(5, 1)}, request=9), Marks(), one, own) for one in windows]
-    assert [(one.takes, one.publishes) for one in verdicts] == [(False, True), (True, True)]
+    assert [(one.takes, one.sends) for one in verdicts] == [(False, True), (True, True)]
 
 
 def test_a_value_that_lacks_a_skipped_write_replaces_nothing_and_only_the_asked_shard_answers():
@@ -63,7 +63,7 @@ def test_a_value_that_lacks_a_skipped_write_replaces_nothing_and_only_the_asked_
         marks = {b"k": Marks({own: Mark(1, 1)})}
         note_marks(Entry(1, 9, 0, [(0, 0, 0, None, [wanted(b"k", (asked, True, WHOLE), Lifetime())], 0)]), 9, marks)
         found = judge(page, Marks.unpacked(marks[b"k"].packed), Marks(), KeyWindow(), own, absent)
-        return found.takes, found.publishes
+        return found.takes, found.sends
 
     assert [verdict(1), verdict(3), verdict(3, 3)] == [(False, True), (False, False), (False, True)]
 
@@ -98,7 +98,7 @@ def test_a_shard_that_has_skipped_a_write_never_answers_with_its_stale_value():
         values = RemoteValues(0, 0, None, {source: 9, writer: last}, {}, 0, {}, ())
         page = Page(2, source, values, Mode.MERGES, {source: 9, writer: 5}, True, False, {})
         found = judge(page, Marks(request=9), Marks(), KeyWindow(), own, absent=[3], asked=3)
-        return found.takes, found.publishes
+        return found.takes, found.sends
 
     assert [verdict(5), verdict(4)] == [(True, True), (False, False)]
 

@@ -268,7 +268,7 @@ def test_a_replica_that_stops_evicting_reloads_what_it_has_evicted():
     assert stored(victim, "k7") == b"7" and not world.counts["log_full_syncs"]
 
 
-def test_a_snapshot_from_before_the_end_of_a_founders_merge_gets_a_full_sync():
+def test_a_snapshot_from_before_the_end_of_the_merge_of_prior_keys_gets_a_full_sync():
     world = World(0, 3)
     for number, machine in enumerate(world.machines.values()):
         machine.store.keys.values |= {b"k%d" % key: b"from%d" % number for key in range(60)}

@@ -40,10 +40,10 @@ def test_quorum_writes_go_on_while_the_replicas_merge_their_keys(seed):
     world.limits = Limits(preferred=[second.member, first.member])
     world.start()
     assert ask(first, "INCR", "k1", level="DC_QUORUM") == 6
-    assert leader_first(world)[0] is second and replica_of(first).status().is_founder
+    assert leader_first(world)[0] is second and replica_of(first).status().has_prior_keys
     assert ask(first, "GET", "k0") == b"other"
     deleted = 0
-    while replica_of(first).status().is_founder or replica_of(third).status().is_founder:
+    while replica_of(first).status().has_prior_keys or replica_of(third).status().has_prior_keys:
         deleted += ask(third, "DEL", f"k{KEYS - 1 - deleted}", level="DC_QUORUM")
     settle(world)
     assert deleted > 1 and differences(world) == [] and not world.counts["log_full_syncs"]
@@ -69,37 +69,37 @@ def test_no_key_is_lost_when_a_replica_is_killed_before_the_keys_are_merged(seed
 
 
 def merging(world):
-    """Start, and return the leader and a founder that has begun to take the leader's values."""
+    """Start, and return the leader and a follower that has begun to take the leader's values."""
     world.start()
-    leader, founder, _ = leader_first_soon(world)
-    assert world.run(5, lambda: replica_of(founder)._copier.goal is Goal.MERGE, every_us=0)
-    return leader, founder
+    leader, follower, _ = leader_first_soon(world)
+    assert world.run(5, lambda: replica_of(follower)._copier.goal is Goal.MERGE, every_us=0)
+    return leader, follower
 
 
 @pytest.mark.parametrize("command", [("RENAME", "k{}", "a{}"), ("COPY", "k{}", "a{}"), ("SREM", "s{}", "all")])
-def test_a_write_on_a_key_that_a_founder_has_not_merged_leaves_equal_replicas(command):
+def test_a_write_on_a_key_that_a_follower_has_not_merged_leaves_equal_replicas(command):
     world = World(0, 3)
     for machine in filled(world):
         for number in range(KEYS):
             store(machine, "SET", f"k{number}", machine.member)
             store(machine, "SADD", f"s{number}", "all", *[machine.member][: machine.member != min(world.machines)])
     world.limits = Limits(preferred=[min(world.machines)])
-    leader, founder = merging(world)
+    leader, follower = merging(world)
 
     def is_midway():
-        return sum(stored(founder, f"k{number}") == leader.member.encode() for number in range(KEYS)) >= KEYS // 4
+        return sum(stored(follower, f"k{number}") == leader.member.encode() for number in range(KEYS)) >= KEYS // 4
 
     assert world.run(5, is_midway, every_us=0)
-    founder.pause_store(True)
+    follower.pause_store(True)
     for number in range(40):
         assert ask(leader, *(word.format(number) for word in command), level="DC_QUORUM") in (1, b"OK", "OK")
-    founder.pause_store(False)
+    follower.pause_store(False)
     settle(world)
     assert differences(world) == []
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_keys_that_a_founder_has_read_before_a_flush_do_not_return(seed):
+def test_keys_that_a_follower_has_read_before_a_flush_do_not_return(seed):
     world = World(seed, 3)
     filled(world)
     world.start()
@@ -110,7 +110,7 @@ def test_keys_that_a_founder_has_read_before_a_flush_do_not_return(seed):
     assert [stored(one, f"k{key}") for one in world.machines.values() for key in range(KEYS)] == [None] * 3 * KEYS
 
 
-def test_a_founders_key_arrives_although_the_leader_cannot_read_its_dump(monkeypatch):
+def test_a_prior_key_arrives_although_the_leader_cannot_read_its_dump(monkeypatch):
     world, restore = World(0, 3), COMMANDS[b"RESTORE"]
     first, second, _ = filled(world)
     store(second, "SET", "only here", "kept")

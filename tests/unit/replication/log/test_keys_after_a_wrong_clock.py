@@ -67,7 +67,7 @@ def test_the_leader_waits_for_an_absent_replica_if_the_other_one_is_empty(is_los
     assert {stored(one, "k") for one in (leader, behind)} == {None if is_lost else b"5"}
 
 
-def test_a_leader_that_was_killed_in_a_transaction_restates_no_expired_key():
+def test_a_leader_that_was_killed_in_a_transaction_checkpoints_no_expired_key():
     world = started()
     leader, *others = leader_first(world)
     ask(leader, "SET", "k", 5, "PX", 200_000, level="DC_QUORUM")

@@ -328,18 +328,18 @@ def test_an_entry_brings_back_no_deleted_key_during_a_scan_of_all_keys():
     source.disks = {}
     source.start()
     world.run(1)
-    release, lacking = Peering.release, catch_up.CatchUp._lacking
+    release, missing = Peering.release, catch_up.CatchUp._missing
 
     def behind_scans(self):
         own = self.catch_up._round
         return release(self) if self._env.me != one.member or (own and own.is_full and len(own.passes) == 1) else []
 
     def at_source(self, shipper, *others):
-        return lacking(self, shipper, *others) if shipper.remote.datacenter == source.datacenter else {}
+        return missing(self, shipper, *others) if shipper.remote.datacenter == source.datacenter else {}
 
     with (
         mock.patch.object(Peering, "release", behind_scans),
-        mock.patch.object(catch_up.CatchUp, "_lacking", at_source),
+        mock.patch.object(catch_up.CatchUp, "_missing", at_source),
     ):
         one.start()
         world.run(3)

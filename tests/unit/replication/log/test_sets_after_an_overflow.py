@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import AT_ONE, EXPECT, MODIFY, OVERWRITE, PUBLISHED, RELOAD, Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, EXPECT, MODIFY, OVERWRITE, RELOAD, SENT_VALUE, Entry
 from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Request
@@ -95,7 +95,7 @@ def test_only_a_change_sets_the_timestamp(command, reply, deadline, is_write):
         ([flush(b"FLUSHALL", 2)], True),
         ([(RELOAD, 2, (), b"", b"", 0)], True),
         ([(EXPECT, 0, (b"k",), request(b"PFCOUNT", b"k"), b"", 0)], False),
-        ([(PUBLISHED, 0, (b"k",), b"", b"", 0)], False),
+        ([(SENT_VALUE, 0, (b"k",), b"", b"", 0)], False),
         ([EVICTION], False),
         ([SET, EVICTION], True),
     ],

@@ -42,7 +42,7 @@ def test_a_leader_is_elected_however_long_a_ballot_takes_to_store(shares, sync_s
 
 @pytest.mark.parametrize("sync_s", [0.4, 10])
 @pytest.mark.parametrize("slow", [1, 3])
-def test_a_log_is_founded_on_slow_disks(slow, sync_s):
+def test_a_log_have_voted_on_slow_disks(slow, sync_s):
     world = slow_world(3)
     for machine in world.rng.sample(list(world.machines.values()), slow):
         machine.sync_us = int(sync_s * 1e6)

@@ -78,7 +78,7 @@ class Cluster:
         self.own = self.trees[self.local.address]
         self.dead: set[str] = set()
         self.filled: set[str] = set()
-        self.lacking: dict[str, list[str]] = {}
+        self.known_stale: dict[str, list[str]] = {}
         self.mended: list[tuple[str, bytes, tuple[str, ...]]] = []
         self.refusing: set[str] = set()
 
@@ -90,7 +90,7 @@ class Cluster:
         if verb == "ping":
             return []
         if verb == "lacking":
-            return self.lacking.get(address, [])
+            return self.known_stale.get(address, [])
         return await self.trees[address].verbs()[verb](*args)
 
     async def mend(self, address: str, keys: Sequence[bytes], sources: Sequence[str]) -> Sequence[bytes]:
@@ -112,11 +112,11 @@ class Cluster:
         for trees in self.holders(key):
             trees.held[key] = state
 
-    def run(self, compared: Sequence[str] | None = None, mends: bool = True, lacking: Sequence[str] = ()) -> Found:
+    def run(self, compared: Sequence[str] | None = None, mends: bool = True, known_stale: Sequence[str] = ()) -> Found:
         mend = self.mend if mends else None
         made = Comparison(
             "run", self.local, self.peers, self.own, self, token_of,
-            compared=compared, lacking=lacking, rate=0, repair=mend,
+            compared=compared, known_stale=known_stale, rate=0, repair=mend,
         )  # fmt: skip
         return asyncio.run(made.run())
 

@@ -75,7 +75,7 @@ def test_a_datastore_that_evicts_is_filled_if_it_has_missed_writes(cluster: Clus
     (key,) = own_keys(cluster, 1)
     cluster.put(key, KeyState(1))
     cluster.own.held[key] = KeyState(expires_ms=EVICTED_MS)
-    found = cluster.run(lacking=[address for address, trees in cluster.trees.items() if trees is cluster.own])
+    found = cluster.run(known_stale=[address for address, trees in cluster.trees.items() if trees is cluster.own])
     assert (found.keys_differing, found.keys_mended, cluster.own.held[key]) == (1, 1, KeyState(1))
 
 
@@ -117,7 +117,7 @@ def test_a_key_that_keeps_changing_is_copied_only_to_a_replica_that_has_missed_w
 
     cluster.own.on_look = change
     assert cluster.run().keys_differing == 0
-    found = cluster.run(lacking=[address for address, trees in cluster.trees.items() if trees is restless])
+    found = cluster.run(known_stale=[address for address, trees in cluster.trees.items() if trees is restless])
     assert (found.keys_differing, found.keys_mended) == (1, 1)
 
 
@@ -158,12 +158,12 @@ def test_a_stale_replica_is_repaired_from_a_current_one(cluster: Cluster) -> Non
     (key,) = own_keys(cluster, 1)
     cluster.own.held[key] = KeyState(2)
     others = [peer.address for peer in cluster.peers if token_of(key) in peer.ranges]
-    cluster.run(lacking=others)
+    cluster.run(known_stale=others)
     assert sorted(cluster.mended) == sorted((address, key, (cluster.local.address,)) for address in others)
     cluster.mended.clear()
     cluster.put(key, KeyState())
     holder = cluster.trees[others[1]].held[key] = KeyState(3)
-    cluster.lacking = {others[1]: [others[0], cluster.local.address]}
+    cluster.known_stale = {others[1]: [others[0], cluster.local.address]}
     cluster.run()
     assert sorted(cluster.mended) == sorted((address, key, (others[1],)) for address in (OWN, others[0]))
     assert cluster.own.held[key] == holder
@@ -176,10 +176,10 @@ def test_a_datacenter_is_mended_when_those_before_it_are(monkeypatch: pytest.Mon
     cluster.own.held[key] = KeyState(2)
     near, far = (peer.address for peer in cluster.peers if token_of(key) in peer.ranges)
     cluster.refusing = {near}
-    found = cluster.run(lacking=(near, far))
+    found = cluster.run(known_stale=(near, far))
     assert found.keys_left == 1
     cluster.refusing, cluster.mended, cluster.trees[far].held = set(), [], {}
-    found = cluster.run(lacking=(near, far))
+    found = cluster.run(known_stale=(near, far))
     assert (found.keys_left, [address for address, _, _ in cluster.mended]) == (0, [near, far])
 
 

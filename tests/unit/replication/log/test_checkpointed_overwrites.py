@@ -13,7 +13,7 @@ def cut_off(world, machine, others):
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["elected", "isolated"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_set_that_is_confirmed_before_its_restated_key_commits_is_handed_over(seed, restarts):
+def test_a_set_that_is_confirmed_before_its_checkpointed_key_commits_is_handed_over(seed, restarts):
     world = started(seed)
     leader, *others = leader_first(world)
     assert ask(leader, "INCR", "n") == 1
@@ -54,7 +54,7 @@ def ask_until_stored(leader):
     return replica_of(leader).copy.log.last
 
 
-def with_restated_value(command):
+def with_checkpointed_value(command):
     """Return the leader, and functions that deliver the outboxes with the old SET and the new command."""
     world = started()
     leader, *others = leader_first(world)
@@ -86,9 +86,9 @@ def with_restated_value(command):
 
 @pytest.mark.parametrize("overflows_before", [None, "old", "new"])
 @pytest.mark.parametrize("arrivals", ["old new", "new old", "old"])
-def test_an_older_set_meets_a_restated_value(arrivals, overflows_before):
+def test_an_older_set_meets_a_checkpointed_value(arrivals, overflows_before):
     """Without the newer SET, the unlogged request is one whose outcome is unknown."""
-    leader, deliver = with_restated_value(b"SET" if "new" in arrivals else b"APPEND")
+    leader, deliver = with_checkpointed_value(b"SET" if "new" in arrivals else b"APPEND")
     world = leader.world
     for name in arrivals.split():
         for _ in range(2):
@@ -104,8 +104,8 @@ def test_an_older_set_meets_a_restated_value(arrivals, overflows_before):
 
 @pytest.mark.parametrize("overflows", [False, True])
 @pytest.mark.parametrize(("command", "key", "value"), [("APPEND k er", "k", b"newer"), ("RENAME k t", "t", b"new")])
-def test_an_older_set_never_replaces_a_restated_one(command, key, value, overflows):
-    leader, deliver = with_restated_value(b"SET")
+def test_an_older_set_never_replaces_a_checkpointed_one(command, key, value, overflows):
+    leader, deliver = with_checkpointed_value(b"SET")
     ask(leader, *command.split())
     for name in ("old", "new"):
         deliver[name]()
@@ -115,7 +115,7 @@ def test_an_older_set_never_replaces_a_restated_one(command, key, value, overflo
             overflow(replica_of(leader).copy.log)
 
 
-def test_a_restated_set_is_not_executed_again():
+def test_a_checkpointed_set_is_not_executed_again():
     world = started()
     leader, follower, other = leader_first(world)
     ask(leader, "INCR", "n")

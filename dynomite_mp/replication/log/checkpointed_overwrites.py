@@ -1,8 +1,8 @@
 """Keeps the times of the overwrites that a datastore has executed, and that its log does not have.
 
-    a transaction --> Record.overwrites --> LocalCopy.unlogged --> the reply of the operation that restates the keys
+    a transaction --> Record.overwrites --> LocalCopy.unlogged --> the reply of the operation that checkpoints the keys
 
-Invariant: a restated value comes with the times of its overwrites, so an older SET from an outbox loses to them.
+Invariant: a checkpointed value comes with the times of its overwrites, so an older SET from an outbox loses to them.
 """
 
 from collections.abc import Iterable, Sequence
@@ -31,8 +31,8 @@ def last_of_each_key(overwrites: Iterable[Overwritten]) -> list[Overwritten]:
     return [(*own, (key,)) for key, own in last.items()]
 
 
-def restated_in(entry: Entry) -> list[Operation]:
-    """Return the overwrites behind an entry's restated values, as operations whose writes have no commands."""
+def checkpointed_in(entry: Entry) -> list[Operation]:
+    """Return the overwrites behind an entry's checkpointed values, as operations whose writes have no commands."""
     replies = [reply for origin, _, _, reply, _, _ in entry.operations[:1] if not origin]
     return [_as_operation(*one) for reply in replies for one in in_reply(reply)]
 
