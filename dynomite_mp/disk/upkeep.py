@@ -66,7 +66,7 @@ class Upkeep:
         self._spaces: list[int] = []  # the spaces at the last time that no other space had rows
         self._stored_spaces = self._written_spaces = self._dropped_from = self._spaces
         self._removed = self._compacted = 0
-        self._failure = self._lack = ""
+        self._failure = self._shortage = ""
         self._checkpoints = 0
         self._may_convert = True
         self._is_settling = False  # keys are being written back for a checkpoint
@@ -83,7 +83,7 @@ class Upkeep:
     def before_turn(self, request_bytes: int) -> None:
         """Reserve journal space for requests of this total size, or refuse writes until the next look at the disk."""
         journal, needed_bytes = self._data.journal, RESERVED_LEAST + request_bytes + request_bytes // 4
-        if not self._lack and (journal.backlog or journal.reserved_bytes < needed_bytes):
+        if not self._shortage and (journal.backlog or journal.reserved_bytes < needed_bytes):
             self._refuse(self._failure, self._reserve(needed_bytes + RESERVED_LEAST))
 
     def after_turn(self) -> None:
@@ -185,7 +185,7 @@ class Upkeep:
         """Tell whether a checkpoint fits. It may use the margin, because it frees the journal's space afterwards."""
         if self._data.journal.backlog:
             return False
-        return not self._lack or shutil.disk_usage(self._data.options.directory).free > 2 * (
+        return not self._shortage or shutil.disk_usage(self._data.options.directory).free > 2 * (
             changed_bytes + RESERVED_LEAST
         )
 
@@ -210,7 +210,7 @@ class Upkeep:
         if self._writing is None or not self._writing.done():
             return
         problem, self._writing = _problem_of(self._writing), None
-        self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._lack)
+        self._refuse(f"the engine does not take writes: {problem}" if problem else "", self._shortage)
         if problem is None and self._unwritten is not None:
             if first_ms := self._unwritten[0].first_expiry_ms:
                 self._sweep_at = min(self._sweep_at, layout.expiry_row(first_ms, b""))
@@ -221,12 +221,12 @@ class Upkeep:
             self._unwritten, self._stored_spaces = None, self._written_spaces
             self._checkpoints += 1
 
-    def _refuse(self, failure: str, lack: str) -> None:
-        if (failure, lack) != (self._failure, self._lack):
-            level = logging.ERROR if failure or lack else logging.WARNING
-            log.log(level, "%s", failure or lack or "writes are accepted again")
-        self._failure, self._lack = failure, lack
-        why = " ".join((failure or lack).split())
+    def _refuse(self, failure: str, shortage: str) -> None:
+        if (failure, shortage) != (self._failure, self._shortage):
+            level = logging.ERROR if failure or shortage else logging.WARNING
+            log.log(level, "%s", failure or shortage or "writes are accepted again")
+        self._failure, self._shortage = failure, shortage
+        why = " ".join((failure or shortage).split())
         for snapshot in self.snapshots.values() if why else ():
             snapshot.end(why)
         self._records.refusal = f"-MISCONF {why}\r\n".encode(errors="replace") if why else None
@@ -236,8 +236,8 @@ class Upkeep:
         journal, directory = self._data.journal, self._data.options.directory
         if journal.backlog:
             return f"the journal cannot be written in {directory}; free some space or enlarge the disk"
-        if lack := free_space.shortage(directory, max(0, size_bytes - journal.reserved_bytes)):
-            return lack
+        if shortage := free_space.shortage(directory, max(0, size_bytes - journal.reserved_bytes)):
+            return shortage
         try:
             journal.reserve(size_bytes)
         except OSError as problem:
@@ -255,7 +255,7 @@ class Upkeep:
             return
         if not self._failure:
             self._start_writer()
-        elif not self._lack and all(
+        elif not self._shortage and all(
             work is None or work.done() for work in (self._dropping, self._compacting, self._converting)
         ):
             try:
@@ -273,7 +273,7 @@ class Upkeep:
     def _make_room(self) -> None:
         loans = self._data.loans
         while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
-            if not (rows := loans.oldest(only_unchanged=bool(self._lack))):  # a changed key needs journal space
+            if not (rows := loans.oldest(only_unchanged=bool(self._shortage))):  # a changed key needs journal space
                 break
             loans.take_back(rows)
         self._room_bytes = self._cache_bytes - min(lent_bytes, self._cache_bytes // 2)
@@ -309,7 +309,7 @@ class Upkeep:
             if problem is not None or not done.result():
                 self._spaces = self._dropped_from
             self._removed += 0 if problem else done.result()
-        is_free = self._dropping is None and self._unwritten is None and not (self._lack or self.snapshots)
+        is_free = self._dropping is None and self._unwritten is None and not (self._shortage or self.snapshots)
         if is_free and self._spaces != self._stored_spaces:
             self._dropped_from = self._stored_spaces
             self._dropping = self._writer.submit(self._drop_some, self._stored_spaces)
@@ -345,7 +345,7 @@ class Upkeep:
         elif last is not None and last.result():
             data.state.has_old_values = data.engine.accepts_old_values = False
             self.is_hurried = True  # the checkpoint stores the state
-        elif self._unwritten is None and not self._lack:
+        elif self._unwritten is None and not self._shortage:
             self._converting = self._writer.submit(data.engine.add_checksums)
 
     def _compact(self) -> None:
@@ -358,7 +358,7 @@ class Upkeep:
         removed = self._records.removed + self._removed
         keys = sum(tally[0] for tally in self._records.tallied())
         is_quiet = self._unwritten is None and self._dropping is None and not self._swept and not self.is_busy
-        if is_quiet and not self._lack and removed - self._compacted >= max(COMPACT_FROM, keys):
+        if is_quiet and not self._shortage and removed - self._compacted >= max(COMPACT_FROM, keys):
             self._compacted = removed
             self._compacting = self._compactor.submit(self._data.engine.compact)
 

@@ -19,7 +19,7 @@ from collections import Counter
 from itertools import groupby
 from typing import Final
 
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, TimedWrite
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, WHEN, WRITE, TimedWrite
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.writes import (
     MARKS,
@@ -32,6 +32,7 @@ from dynomite_mp.datastore.memcached.writes import (
     stored_item,
 )
 from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
     COMMAND,
     CREATE,
     EXPECT,
@@ -40,7 +41,6 @@ from dynomite_mp.protocol.log.entries import (
     MODIFY,
     OVERWRITE,
     REPLAY,
-    RESTATE,
     Write,
 )
 from dynomite_mp.protocol.memcache.items import put
@@ -74,11 +74,11 @@ class ItemConflicts:
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         kind, database, keys, command, increment, _ = write
         self._outlives_flush = DELAYED_FLUSH in keys
-        if kind == RESTATE or (is_miss(write) and not is_merged):
+        if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
             if command == flushed_miss(keys[0]):
                 self._reset()
-        if kind in (REPLAY, RESTATE, EXPECT) or is_miss(write):
+        if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
             return
         words = words_in(command)
         name = words[0]
@@ -178,7 +178,7 @@ class ItemConflicts:
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         kind, database, keys, command, increment, _ = write
-        if kind in (EXPECT, REPLAY, RESTATE) or self._replaced > timestamp:
+        if kind in (EXPECT, REPLAY, CHECKPOINT) or self._replaced > timestamp:
             return []
         words = words_in(command)
         name = words[0]
@@ -203,7 +203,7 @@ class ItemConflicts:
         if increment:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             return [] if self._is_deleted else [repeated]
-        later = [one for one in self._changes if one[0] > timestamp]
+        later = [one for one in self._changes if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
         if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
             return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
@@ -213,9 +213,9 @@ class ItemConflicts:
 def folded(run: list[TimedWrite]) -> list[TimedWrite]:
     """See Datastore.folded. A decrement stops at zero, so it is added only to other decrements."""
     found: list[TimedWrite] = []
-    for head, group in groupby(run, lambda one: _increment_in(one[1])[: len(COUNTING[0])]):
+    for head, group in groupby(run, lambda one: _increment_in(one[WRITE])[: len(COUNTING[0])]):
         items = list(group)
-        counts = Counter(_increment_in(one[1]) for one in items) if head in COUNTING else Counter[bytes]()
+        counts = Counter(_increment_in(one[WRITE]) for one in items) if head in COUNTING else Counter[bytes]()
         total = sum(_amount_of(command) * count for command, count in counts.items())
         if counts and total < 1 << 64:
             (when, write, *rest), (name, key, _) = items[0], words_in(next(iter(counts)))

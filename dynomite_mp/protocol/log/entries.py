@@ -30,7 +30,6 @@ EXPECT: Final = 3  # no write: a check that the key, or a field of it, has not e
 RELOAD: Final = 4  # no command: the effect is unknown, so followers reload the keys
 REPLAY: Final = 5  # a merge repeats an earlier write on top of an overwrite that arrived late
 CHECKPOINT: Final = 6  # a new leader's value of a key that differed from its log
-RESTATE: Final = CHECKPOINT
 CANCELLED: Final = 7  # no command: a merged pop whose element the other side had popped too
 SENT_VALUE: Final = 8  # no command: a key's whole value, for the other datacenters
 WANTED: Final = 9  # no command: another datacenter is asked for a key's whole value
