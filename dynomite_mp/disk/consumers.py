@@ -4,10 +4,13 @@
     XREADGROUP of entries that are pending    XCLAIM .. TIME .. RETRYCOUNT, for each of them
 
 These commands describe the state at the end of a batch. So it is safe to make them for a command that has failed.
+The journal gets the whole stream instead if they would be too many, or if a delivered entry is deleted by then.
 """
 
+import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from dynomite_mp.disk.expiring_fields import carried
@@ -17,7 +20,10 @@ from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import integer_of, request
 
 NEW_ENTRIES: Final = b">"
-ALL: Final = 1 << 62
+LISTED_MOST: Final = 5000  # pending entries in one batch
+DELETING: Final = re.compile(rb"(?i)\n(?:xdel|xdelex|xackdel|maxlen|minid)\r")
+
+Ask = Callable[[Sequence[bytes]], list[bytes]]
 
 
 class Consumer(NamedTuple):
@@ -25,7 +31,7 @@ class Consumer(NamedTuple):
     group: bytes
     name: bytes
     after_id: bytes = NEW_ENTRIES
-    most: int = ALL
+    most: int = LISTED_MOST
 
 
 def consumers_in(command: str, database: int, words: Sequence[bytes]) -> list[Consumer]:
@@ -38,43 +44,53 @@ def consumers_in(command: str, database: int, words: Sequence[bytes]) -> list[Co
         return []
     _, group, name = options[b"group"]
     most, half = integer_of(options.get(b"count", [b""])[-1]) or 0, len(rest) // 2 + 1
+    most = most if most > 0 else LISTED_MOST
     streams = zip(rest[1:half], rest[half:], strict=True)
-    return [Consumer((database, key), group, name, after, most if 0 < most < ALL else ALL) for key, after in streams]
+    return [Consumer((database, key), group, name, after, most) for key, after in streams]
 
 
 def states_of(
     bench: Workbench, consumers: Sequence[Consumer], database: int, logged: bytes, at_ms: int | None
-) -> Iterator[tuple[Name, bytes]]:
-    """Yield streams with their commands for the journal. `logged` is the batch's log, which begins in `database`."""
-    found, claims = dict.fromkeys(consumers), logged.count(b"\nXCLAIM\r")
+) -> tuple[dict[Name, bytes], set[Name]]:
+    """Return the commands for each stream, and the streams that are needed whole.
+
+    `logged` is the batch's log, which begins in `database`.
+    """
+    found, claims = dict.fromkeys(consumers), logged.count(b"\nXCLAIM\r")  # a claim can push an entry out of COUNT
     for source, target in carried(database, logged):
         found |= {one._replace(stream=target): None for one in found if one.stream == source}
-    for consumer in found:
-        if commands := _state_of(bench, consumer, claims, at_ms):
-            yield consumer.stream, commands
+    states, whole, room = dict[Name, list[bytes]](), set[Name](), LISTED_MOST
+    for stream, group, name, after_id, most in found:
+        own_database, key = stream
+        ask = partial(bench.execute, own_database, protocol=2, at_ms=at_ms)
+        commands = _creation(ask, key, group, name)
+        if commands and after_id != NEW_ENTRIES and stream not in whole:
+            (listed,) = ask([request(b"XPENDING", key, group, b"(" + after_id, b"+", min(most + claims, room), name)])
+            pending = [] if is_error(listed) else elements_of(listed)
+            room -= len(pending)
+            deliveries = _deliveries(ask, key, group, pending, at_ms or time.time_ns() // 10**6) if room else []
+            if not room or (len(deliveries) < len(pending) and DELETING.search(logged)):
+                whole.add(stream)
+            commands += deliveries
+        if (expiry := bench.written()) or commands:
+            states.setdefault(stream, []).extend((SELECT[own_database], *commands, expiry))
+    return {stream: b"".join(commands) for stream, commands in states.items()}, whole
 
 
-def _state_of(bench: Workbench, consumer: Consumer, claims: int, at_ms: int | None) -> bytes:
-    """The batch may have given the consumer up to `claims` further entries."""
-    (database, key), group, name, after_id, most = consumer
-
-    def ask(*requests: bytes) -> list[bytes]:
-        return bench.execute(database, requests, 2, at_ms=at_ms)
-
-    creation, commands = (b"XGROUP", b"CREATECONSUMER", key, group, name), []
-    (created,) = ask(request(UNLOGGED, *creation))  # XINFO would list all consumers
+def _creation(ask: Ask, *names: bytes) -> list[bytes]:
+    """Return nothing if the consumer does not exist. XINFO would list all consumers."""
+    (created,) = ask([request(UNLOGGED, b"XGROUP", b"CREATECONSUMER", *names)])
     if created == b":1\r\n":
-        ask(request(UNLOGGED, b"XGROUP", b"DELCONSUMER", key, group, name))
-    elif not is_error(created):
-        commands.append(request(*creation))
-    if commands and after_id != NEW_ENTRIES:
-        (listed,) = ask(request(b"XPENDING", key, group, b"(" + after_id, b"+", most + claims, name))
-        pending = [] if is_error(listed) else list(map(elements_of, elements_of(listed)))
-        now_ms = at_ms or time.time_ns() // 10**6
-        entries = ask(*(request(b"XRANGE", key, text_of(id_), text_of(id_)) for id_, *_ in pending))
-        for (id_, _, idle_ms, count), entry in zip(pending, entries, strict=True):
-            if entry.startswith(b"*1"):  # XCLAIM would drop a deleted entry from the pending list
-                delivery = b"TIME", now_ms - int(idle_ms[1:]), b"RETRYCOUNT", int(count[1:])
-                commands.append(request(b"XCLAIM", key, group, name, 0, text_of(id_), *delivery, b"JUSTID"))
-    expiry = bench.written()
-    return b"".join((SELECT[database], *commands, expiry)) if commands or expiry else b""
+        ask([request(UNLOGGED, b"XGROUP", b"DELCONSUMER", *names)])
+    return [request(b"XGROUP", b"CREATECONSUMER", *names)] if created == b":0\r\n" else []
+
+
+def _deliveries(ask: Ask, key: bytes, group: bytes, pending: Sequence[bytes], now_ms: int) -> list[bytes]:
+    """Leave out the deleted entries, because XCLAIM would drop them from the pending list."""
+    rows, commands = list(map(elements_of, pending)), []
+    entries = ask([request(b"XRANGE", key, text_of(id_), text_of(id_)) for id_, *_ in rows])
+    for (id_, name, idle_ms, count), entry in zip(rows, entries, strict=True):
+        if entry.startswith(b"*1"):
+            delivery = b"TIME", now_ms - int(idle_ms[1:]), b"RETRYCOUNT", int(count[1:])
+            commands.append(request(b"XCLAIM", key, group, text_of(name), 0, text_of(id_), *delivery, b"JUSTID"))
+    return commands

@@ -170,8 +170,12 @@ class Loans:
         said = self._bench.execute(database, requests, protocol, at_ms=at_ms)
         if commands := self._bench.written():
             self._note(database, going, commands, at_ms)
-        for name, state in states_of(self._bench, self.consumers, database, commands, at_ms) if self.consumers else ():
-            self._journal(database, [name], state, is_watched=False)
+        if self.consumers:
+            self.large_values.note(sum(map(len, said)))
+            states, whole = states_of(self._bench, self.consumers, database, commands, at_ms)
+            for name, state in states.items():
+                self._journal(database, [name], state, is_watched=False)
+            self._journal_values(whole, at_ms)
         self._jobs, self._undeclared, self.consumers = [], {}, []
         replies, at = [], 0
         for job, refusal in zip(jobs, refused, strict=True):
