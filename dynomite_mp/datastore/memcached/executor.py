@@ -32,7 +32,7 @@ from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadl
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import NO_COPY
-from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, BinaryStores, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
     FLUSH_START,
@@ -66,10 +66,10 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
+from dynomite_mp.protocol.memcache.conditional_stores import is_conditional
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek_line, put
-from dynomite_mp.protocol.memcache.trial_stores import needs_trial, trial_of
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -253,18 +253,23 @@ class MemcacheExecutor:
         commands: list[bytes] = []
         replies: list[bytes] = []
         used: set[bytes] = set()
+        stores: list[bytes] = []  # conditional ones; while there are any, `commands` is empty
         for step in steps:
             words = step.words
-            if has_trial := words[0].startswith(b"mc:ms.") and needs_trial(words[2]):
-                commands.append(trial_of(words[2]))
-            if has_trial or (words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T")):
+            is_store = words[0].startswith(b"mc:ms.") and is_conditional(words[2])
+            if stores and not is_store:
+                replies += yield BinaryStores.of(stores)
+                stores = []
+            if (is_store and not stores) or (words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T")):
                 replies += yield from self._transactions.write(commands, record, is_last=False)
                 commands, used, record = [], set(), None
-            if has_trial and (reply := replies.pop()).startswith(FAILED):
-                replies += [reply] * (1 + (words[0] in PROBED))
-                continue
             used.update(keys_in(words))
             self._add_commands(step, commands, now_ms)
+            if is_store:
+                stores.append(commands.pop(0))
+                if commands or step is steps[-1]:  # its probe, or the end of the transaction, must wait for it
+                    replies += yield BinaryStores.of(stores)
+                    stores = []
         return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
 
     def _add_commands(self, step: Step, commands: list[bytes], now_ms: int) -> None:

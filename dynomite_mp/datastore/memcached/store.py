@@ -2,14 +2,14 @@
 
 Every memcached evicts, so a missing item is a miss and no fault. A follower therefore checks only three things:
 
-    memcached fails to store an item          the follower deletes the old item, so that it serves no outdated value
+    memcached fails to store an item          the follower deletes the outdated item, and tries once more
     a new expiry finds no item                the key is dirty; the item may have expired before the entry arrived
     memcached executes an expiry late         the key is dirty; memcached counts the seconds from the execution
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from hashlib import blake2b
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, StoreOptions, TimedWrite
@@ -22,7 +22,18 @@ from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, KEYS, KIND, OVERWRITE, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    EXPECT,
+    EXPECTED,
+    KEYS,
+    KIND,
+    OVERWRITE,
+    WRITES,
+    Entry,
+    Write,
+)
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
@@ -204,23 +215,30 @@ class MemcacheStore:
         Deadlines count from the clock of the leader, which has set them. A reload cannot be relied on to correct
         them: if the other clocks follow this node's, it may lead first.
         """
+        if offered := [write[KEYS][0] for _, write in writes if write[KIND] == EXPECT]:
+            # memcached deletes an item if it has no room for an offer of the same.
+            wanted = set((yield from self.missing(offered)))
+            wanted.difference_update(write[KEYS][0] for _, write in writes if write[KIND] != EXPECT)
+            writes = [(seq, write) for seq, write in writes if write[KIND] != EXPECT or write[KEYS][0] in wanted]
         sent_ms, error_ms = self._clock_ms(), self._clock_error_ms()
         now_ms, ahead_s = sent_ms - error_ms, self._transactions.ahead_s + round(error_ms / 1000)
         commands = [text_of(relative_request(write[COMMAND], now_ms, ahead_s)) for _, write in writes]
         replies = yield from self._transactions.write(commands, record, is_last=is_last)
         is_late = self._clock_ms() - sent_ms > 1000 * CLOCK_NOISE_S
-        failed = []
+        failed: dict[bytes, list[bytes]] = {}  # the old item may make room for the commands since the refusal
         for at, (seq, write) in enumerate(writes):
             reply = replies[at]
             if reply.startswith(FAILED):
-                failed.append(text_of(deletion(write[KEYS][0])))
+                failed[write[KEYS][0]] = [text_of(deletion(write[KEYS][0])), commands[at]]
+            elif failed and write[KEYS][0] in failed:
+                failed[write[KEYS][0]].append(commands[at])
             elif write[EXPECTED] == HIT and reply.startswith(MISSES):
                 applied.dirty.setdefault(write[KEYS][0], seq)
             elif is_late and relative_request(write[COMMAND], now_ms) != write[COMMAND]:
                 applied.dirty.setdefault(write[KEYS][0], seq)
                 applied.refusal = f"memcached took more than {CLOCK_NOISE_S} s to set its expiry time"
         if failed:
-            yield from self._transactions.write(failed, None, is_last=is_last)
+            yield from self._transactions.write(list(chain(*failed.values())), None, is_last=is_last)
 
     # ---- whole items
 

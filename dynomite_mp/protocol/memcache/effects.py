@@ -13,8 +13,8 @@ Expiries in the requests are already absolute.
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from dynomite_mp.protocol.memcache.conditional_stores import MARK, is_conditional
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, put
-from dynomite_mp.protocol.memcache.trial_stores import needs_trial
 from dynomite_mp.protocol.redis.requests import request
 
 UNCHANGED: Final = (b"NOT_", b"EX", b"NS", b"NF", b"EN", b"CLIENT_ERROR", b"ERROR", b"-")
@@ -41,19 +41,19 @@ def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> b
 def repetition_of(words: Words, reply: bytes) -> bytes:
     """Return the effect of append, incr and the like under fan-out, which has no probes: the same command.
 
-    Only the primary can check a cas id, so the others get none.
+    Only the primary can check a cas id, so the others get none. A replica without room must delete its item.
     """
     if _is_unchanged(words, reply):
         return b""
     if reply.startswith(FAILED):
         return put(words[1], None)
     name, key, *rest = words[2][:-2].split(b" ")
-    line = b" ".join((name, key, *(word for word in rest if not word.startswith(b"C")))) + b"\r\n"
+    line = b" ".join((name, key, *(word for word in rest if not word.startswith((b"C", MARK))))) + b"\r\n"
     return request(*words[:2], line, *words[3:])
 
 
 def _is_unchanged(words: Words, reply: bytes) -> bool:
-    return reply.startswith(UNCHANGED) or (reply.startswith(FAILED) and needs_trial(words[2]))
+    return reply.startswith(UNCHANGED) or (reply.startswith(FAILED) and is_conditional(words[2]))
 
 
 def _flags(line: bytes, first: int = 2) -> dict[bytes, bytes]:

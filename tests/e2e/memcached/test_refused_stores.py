@@ -1,21 +1,22 @@
 """A conditional store for which memcached has no room leaves the old item alone."""
 
+import contextlib
 import shutil
 import socket
 import struct
 from bisect import bisect_left
-from itertools import product
+from itertools import count, product
 
 import pytest
 
-from tests.kit.cluster import running_cluster
-from tests.kit.load.memcache_client import Text
+from tests.kit.cluster import LAYOUTS, running_cluster
+from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.nodes import CLIENT_PORT, wait_for
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 HEADER = struct.Struct(">BBHBBHIIQ")
 GET, SET, ADD, REPLACE, APPEND, PREPEND = 0, 1, 2, 3, 14, 15
-TOO_LARGE = 3
+TOO_LARGE, NO_MEMORY = 3, 0x82
 SIZES = range(2**20 - 128, 2**20)
 
 
@@ -57,3 +58,29 @@ def test_a_binary_value_that_is_too_large_deletes_nothing(racks, replication):
             for flags in (b"F%d T0 ME" % 2**64, b"F0 T%d MR" % 2**63, b"F0 T0 C%d" % 2**64, b"F%d T0 ME" % 2**32):
                 text.call(b"ms other 16 %b\r\ndelete k noreply" % flags)
                 assert b"new" in text.call(b"gets k"), "a value was executed as a command"
+
+
+@pytest.mark.parametrize("protocol", ["auto", "ascii"])
+def test_full_racks_keep_an_item_through_a_refused_add_and_an_increment(protocol):
+    def prepare(nodes):
+        for node in nodes:
+            bare = stack.enter_context(BareMemcached(node.host, "-M", "-m", "16", "-B", protocol))
+            node.conf["servers"] = [bare.server]
+            stores.append(stack.enter_context(bare.connect()))
+
+    stores, value = [], b"x" * 50_000
+    with contextlib.ExitStack() as stack:
+        settings = {"data_store": "memcache", "peer_silence_ms": 5000}
+        cluster = stack.enter_context(running_cluster(LAYOUTS["1x3"], prepare=prepare, **settings))
+        cluster.wait_leading()
+        host = cluster.nodes[0].host
+        with socket.create_connection((host, CLIENT_PORT), 30) as link, Text(host) as text:
+            assert [store(link, ADD, *item)[0] for item in ((b"big", value), (b"n" * 250, b"10"))] == [0, 0]
+            wait_for(lambda: all(one.item(b"n" * 250) for one in stores))
+            for one, (key, filler) in product(stores, ((b"%d", value), (b"%0250d", b"10"))):
+                next(at for at in count() if one.set(key % at, filler) != b"STORED\r\n")
+            assert store(link, ADD, b"big", value)[0] == NO_MEMORY
+            assert text.call(b"add big 0 0 1\r\ny") == b"NOT_STORED\r\n"
+            assert text.call(b"incr %b 1" % (b"n" * 250)) == b"11\r\n"
+            wait_for(lambda: all(b"\n11\r" in one.call(b"get " + b"n" * 250) for one in stores))
+            assert all(value in one.call(b"get big") for one in stores)

@@ -20,7 +20,7 @@ from dynomite_mp.protocol.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
 from dynomite_mp.protocol.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
 
-from dynomite_mp.protocol.memcache import trial_stores
+from dynomite_mp.protocol.memcache.conditional_stores import is_conditional
 
 
 @cython.no_gc
@@ -69,9 +69,8 @@ cdef class StoreForms:
             original = Original.__new__(Original)
             original.request, original.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
             kept, p, n = original, text, len(text)
-            if p[0] == c"m" and trial_stores.needs_trial(text):
-                enqueue_trial(conn, text)
-                slot = enqueue_part(conn, p, n)
+            if p[0] == c"m" and is_conditional(text):
+                slot = enqueue_binary(conn, original, text)
         if slot == NULL:
             slot = conn.enqueue(NULL, 0, p, n)
         if slot != NULL:
@@ -124,9 +123,9 @@ cdef class StoreForms:
         cdef uint32_t token = 0
         cdef bytes key
         cdef list written = []
-        refusal, conn.refusal = conn.refusal, None
         if self.protocol.for_store != NULL:
-            return refusal or original.plan(p[:n])
+            return original.plan(p[:n])
+        refusal, conn.refusal = conn.refusal, None
         done = original.plan.finish(p[:n], refusal)
         for key in self.keys_of(original.request, len(original.request)) if done.is_unsure else ():
             done.keys[key] = None
@@ -184,10 +183,16 @@ cdef class StoreForms:
         return keys
 
 
-cdef int enqueue_trial(DatastoreConn conn, bytes text) except -1:
-    cdef bytes trial = trial_stores.trial_of(text)
-    enqueue_part(conn, trial, len(trial)).kind = SLOT_PART
-    return conn.shut_gate(lambda open_gate: open_gate(trial_stores.without_effect(text) if conn.refusal else b""))
+cdef Slot* enqueue_binary(DatastoreConn conn, Original original, bytes text) except NULL:
+    """The request runs on another connection, while a gate holds this one. A no-op takes its place in the queue."""
+    def done(replies):
+        reply = original.plan(replies[0])
+        original.plan = lambda _: reply
+        conn.open_gate(b"")
+
+    enqueue_part(conn, b"mn\r\n", 4).kind = SLOT_PART
+    conn.shut_gate(lambda _: conn.owner.binary.send([text], done, conn.close))
+    return enqueue_part(conn, b"mn\r\n", 4)
 
 
 cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:
