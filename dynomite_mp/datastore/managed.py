@@ -86,6 +86,7 @@ class ManagedStore:
     log_path: str
     has_append_only_file: bool = False
     disk_options: DiskOptions | None = None
+    record: StoreRecord | None = None
 
 
 def version_text(version: Version) -> str:
@@ -120,7 +121,8 @@ def prepare(
     argv += ["--appendfsync", "always"] if syncs_each else []
     argv += ["--maxmemory", str(maxmemory_bytes), "--maxmemory-policy", eviction_policy]
     argv += [word for line in config_lines for word in arguments_of(line)]
-    return ManagedStore(binary, tuple(argv), str(directory), str(socket_path), str(log_path), persistence != "none")
+    paths = str(directory), str(socket_path), str(log_path)
+    return ManagedStore(binary, tuple(argv), *paths, persistence != "none", record=written)
 
 
 def prepare_disk(
@@ -130,8 +132,9 @@ def prepare_disk(
     directory, engine = directory_of(data_dir), config.datastore_engine.value
     bench = find_workbench(data_dir, engine, environ)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    written = StoreRecord(engine, DISK_VERSION, "journal")
     if read_record(directory) is None:
-        write_record(directory, StoreRecord(engine, DISK_VERSION, "journal"))
+        write_record(directory, written)
     options = DiskOptions(
         engine, directory, str(runtime_dir / "datastore.sock"), str(Path(bench.path).absolute()),
         process_title("datastore", config), config.datastore_cache_bytes, config.datastore_sync_ms,
@@ -142,7 +145,8 @@ def prepare_disk(
     Path(options.socket_path).unlink(missing_ok=True)
     argv = (sys.executable, "-P", "-m", "dynomite_mp.disk", str(write_disk_options(options)))
     binary, log_path = StoreBinary(engine, DISK_VERSION, sys.executable), data_dir / "datastore.log"
-    return ManagedStore(binary, argv, str(directory), options.socket_path, str(log_path), disk_options=options)
+    paths = str(directory), options.socket_path, str(log_path)
+    return ManagedStore(binary, argv, *paths, disk_options=options, record=written)
 
 
 def write_disk_options(options: DiskOptions) -> Path:

@@ -38,6 +38,10 @@ def prepare(parts: Boot, *, drops_damaged_keys: bool = False) -> None:
     """
     store = parts.store
     assert store is not None
+    if store.record is not None and not (lost := Path(store.directory)).exists() and has_replicas(parts):
+        logger.error("%s is missing. The datastore starts empty, and gets a full sync", lost)
+        lost.mkdir(mode=0o700)
+        managed.write_record(lost, store.record)
     if store.disk_options is not None:
         options = replace(store.disk_options, has_replicas=has_replicas(parts), drops_damaged_keys=drops_damaged_keys)
         managed.write_disk_options(options)
