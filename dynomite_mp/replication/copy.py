@@ -34,12 +34,12 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Write
 from dynomite_mp.protocol.log.framing import frame_of
-from dynomite_mp.protocol.log.messages import Fetch, Keys, LogInfo, Values
+from dynomite_mp.protocol.log.messages import Contents, Fetch, Keys, LogInfo, Values
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
 from dynomite_mp.replication.log.expired_keys import Suppliers
-from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
+from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, ORIGINS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
 
@@ -316,7 +316,8 @@ class Copier:
         self._own_source.note_reloaded(keys)
         if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
-        refused = yield from copy.put(values.writes, values.origins, asked.fetch.keys)
+        origins = values.origins if values.origins or ORIGINS in copy.dirty else copy.origins
+        refused = yield from copy.put(values.writes, origins, asked.fetch.keys)
         self.library_copies += FUNCTIONS in asked.fetch.keys
         if FUNCTIONS in refused:
             log.error("shard %s: the function libraries cannot be copied: %s", copy.name, copy.refusal)
@@ -454,7 +455,8 @@ class Source:
 
         Return None after a jump of the clock, because the datastore may have taken keys for expired that are not."""
         env, copy, jumps, was_early = self._env, self._copy, self._env.clock_jumps, self._copy.expires_early
-        values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
+        origins = {} if copy.contents is Contents.MIXED else copy.origins  # those may name requests that never ran
+        values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
         elif page := (yield from self._small_page(reader, fetch, owns)):

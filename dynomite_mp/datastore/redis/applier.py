@@ -20,6 +20,7 @@ from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
 from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewrites
 from dynomite_mp.datastore.redis.key_conflicts import by_key
+from dynomite_mp.datastore.redis.renames import copies_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import HEADS, TOO_LONG, Full, Rejected, Transactions, trouble
@@ -237,5 +238,7 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
         return
     elif kind == EXPECT and reply == b":0\r\n":
         applied.partial += keys
+    if applied.partial and copies_key(write) and keys[0] in applied.partial:
+        applied.partial.append(keys[1])  # its former value must not outlive the expired source
     for key in keys:
         applied.dirty.setdefault(key, seq)

@@ -1,8 +1,8 @@
 """The winner of an election that has the longest log, but not the values of all its keys.
 
-That happens when a datastore replays the log after a deadline has passed, or when its clock is ahead. A leader would
-checkpoint those keys or write them anew, and replace them at a replica that still has them. So the winner only passes
-its log on to that replica, which then leads.
+That happens when a datastore refuses part of a transaction, replays the log after a deadline has passed, or has a clock
+that is ahead. A leader would log its own values of those keys, and so replace them at a replica that has better ones.
+So the winner only passes its log on to that replica, which then leads.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.leader import Leader
-from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
+from dynomite_mp.replication.log.local_copy import ORIGINS, PAGE_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -22,14 +22,15 @@ def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_cl
     """Return the replica that has values which this one lacks, and can catch up from its log; or nothing."""
     if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
         return ""
-    least = START if has_wrong_clock else copy.position
+    least = START if has_wrong_clock or copy.contents is Contents.MIXED else copy.position
     able = [one for one, status in others.items() if status.position > least and _can_catch_up(copy, status)]
     return max(able, key=lambda one: others[one].position, default="")
 
 
 def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
     term, seq = status.position
-    is_fit = status.can_lead and status.contents <= Contents.AHEAD and not (status.unmerged or status.has_prior_keys)
+    worst = Contents.EXACT if copy.contents is Contents.MIXED else Contents.AHEAD  # the latter has to reload keys
+    is_fit = status.can_lead and status.contents <= worst and not (status.unmerged or status.has_prior_keys)
     return is_fit and not status.sync and copy.log.first <= seq + 1 <= copy.log.last and copy.log.term_at(seq) == term
 
 
@@ -59,7 +60,10 @@ class InterimLeader(Leader):
 
     def next_job(self) -> Job[None] | None:
         """Only the successor may reload keys. Any other replica would then look as whole as that one."""
-        self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
+        fetch, self._source.fetches = self._source.fetches.get(self._successor), {}
+        if fetch is None or (self._copy.contents is Contents.MIXED and ORIGINS in fetch.keys):
+            return None  # that successor has a partial transaction too, which a reload would hide
+        self._source.fetches[self._successor] = fetch
         return self._source.next_job()
 
 

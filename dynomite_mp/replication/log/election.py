@@ -120,11 +120,20 @@ def is_new(status: Status) -> bool:
     return not (status.log_id or status.remains) and status.position == START and status.acknowledged in (None, START)
 
 
+def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
+    """Whether its log has every committed entry, but neither its keys nor another voter's are fit to be served."""
+    is_needed = not any(_has_all(shard, one, voters) for one in voters.values())
+    return own.can_lead and own.contents == Contents.MIXED and is_needed and _covers_commits(shard, own, voters)
+
+
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
+    return own.contents <= Contents.AHEAD and _covers_commits(shard, own, voters)
+
+
+def _covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
     covered = sum(one.acknowledged is not None and one.acknowledged <= own.position for one in voters.values())
     return (
-        own.contents <= Contents.AHEAD
-        and len(voters) >= shard.majority
+        len(voters) >= shard.majority
         and covered > len(shard.members) - shard.majority
         and all(one.commit <= own.position for one in voters.values())  # it may be an older copy of a whole node
     )

@@ -47,6 +47,7 @@ from dynomite_mp.replication.log.election import (
     current_decision,
     decisions_in,
     fencing_epoch,
+    has_only_whole_log,
     is_new,
     may_join,
     may_repeat_epoch,
@@ -219,6 +220,8 @@ class Replica(Jobs):
             return f"this node's clock is {abs(self._clock_error_us) / 1e6:.1f} s {side} the others; set the clock"
         if not self._is_connected:
             return "the datastore is not connected"
+        if self._is_stalled:
+            return "the datastore has not finished a transaction; look there for a slow command or CLIENT PAUSE"
         if self.copy.misses_evicted_keys and isinstance(self.role, Follower) and not self.role.may_reload:
             return "it may lack evicted keys, and waits for a replica that has them; start all nodes"
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
@@ -749,6 +752,9 @@ class Replica(Jobs):
                 self._set_role(Leader(self._env, self.shard, self.copy, self.source, term))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
+        is_interim = member == self._env.me and has_only_whole_log(self.shard, voters[member], voters)
+        if is_interim and better_holder(self.copy, voters, has_wrong_clock=False):
+            return Verdict.CLEAN
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._env.limits.preferred)
 
     def _is_first_election(self) -> bool:
@@ -791,7 +797,7 @@ class Replica(Jobs):
                 return
             has_wrong_clock = self.shard.name in self._env.irreplaceable
             has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would checkpoint expired keys
-            is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN
+            is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN or self.copy.contents is Contents.MIXED
             successor = better_holder(self.copy, votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import signal
 from collections.abc import Iterator
 
@@ -257,3 +258,28 @@ def test_a_datastore_is_restarted_if_its_script_prevents_the_reply_busy(command:
             assert isinstance(reply, hiredis.ReplyError)
         wait_for(lambda: sum(map(psutil.pid_exists, pids)) == 2, 40, "the end of one datastore")
         running.wait_leading()
+
+
+def test_status_names_a_datastore_that_holds_back_only_writes(cluster: Cluster) -> None:
+    cluster.wait_leading()
+    node, other = cluster.nodes[:2]
+    with node.store() as store, other.connect(30) as client:
+        assert store.call("CLIENT", "PAUSE", 60_000, "WRITE") == b"OK"
+        client.call("INCR", "n")
+        wait_for(lambda: has_problem(node, "the datastore has not finished"), 30, "the warning")
+        assert store.call("CLIENT", "UNPAUSE") == b"OK"
+    wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
+
+
+@pytest.mark.parametrize("place", [0, 2], ids=["valkey", "lmdb"])
+def test_a_datastore_whose_directory_is_deleted_restarts_and_syncs(cluster: Cluster, place: int) -> None:
+    cluster.wait_leading()
+    node = cluster.nodes[place]
+    with node.connect(30) as client:
+        wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30)
+    cluster.wait_equal()
+    os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
+    shutil.rmtree(os.path.join(node.conf["data_dir"], "datastore"))
+    os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: figures(node)["log_full_syncs"], 60, "the sync")
+    cluster.wait_equal()

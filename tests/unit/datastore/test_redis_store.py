@@ -235,3 +235,9 @@ def test_a_refused_write_skips_no_earlier_entry_and_marks_a_partial_transaction(
 
 def test_a_skipped_transaction_of_several_keys_counts_as_partial_until_all_are_reloaded(replica):
     assert replica.run(replica.store.apply([transaction(1, "LPUSHX a 1; LPUSHX b 1")], (), b"next", False)).is_torn
+
+
+@pytest.mark.parametrize("words", [("RENAME", "a", "b"), ("COPY", "a", "b", "REPLACE")])
+def test_the_target_of_an_expired_key_does_not_keep_its_former_value(replica, words):
+    replica.other.call("SET", "b", "former")
+    assert replica.follow((b"a", b"b"), request(*words), present={b"a": 1}).partial == [b"a", b"b"]

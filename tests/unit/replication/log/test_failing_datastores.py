@@ -9,7 +9,7 @@ from dynomite_mp.replication.log import local_copy
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from dynomite_mp.replication.pager import PAGE_BYTES_MOST
-from tests.kit.operations import Outcome
+from tests.kit.operations import Outcome, Transaction
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
@@ -431,3 +431,27 @@ def test_a_source_that_another_client_flushes_does_not_empty_the_receiver():
     world.run(8)
     settle(world)
     assert scans and differences(world) == []
+
+
+@pytest.mark.parametrize("both_refuse", [False, True])
+def test_a_follower_with_a_partial_transaction_passes_its_log_on(both_refuse):
+    def refuse_pushes(store):
+        execute = store.execute
+        store.execute = lambda words, now_ms: b"-ERR no\r\n" if words[0] == b"RPUSH" else execute(words, now_ms)
+
+    world = started()
+    leader, torn, behind = leader_first(world)
+    ask(leader, "INCR", "n", **QUORUM)
+    behind.kill()
+    ask(leader, "INCR", "n", **QUORUM)
+    for machine in (torn, behind)[: 1 + both_refuse]:
+        refuse_pushes(machine.store)
+    send(leader, Transaction(((b"INCR", b"n"), (b"RPUSH", b"jobs", b"x"))), "DC_QUORUM", lambda *_: None)
+    assert world.run(1, lambda: replica_of(torn).copy.dirty, every_us=0)
+    leader.kill()
+    behind.start()
+    world.run(5)
+    if both_refuse:
+        assert replica_of(torn).diagnosis().waits_for == [leader.member]
+    else:
+        assert (ask(torn, "INCR", "n", **QUORUM), ask(torn, "LLEN", "jobs", **QUORUM)) == (4, 1)
