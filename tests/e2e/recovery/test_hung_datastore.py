@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import hiredis
 import psutil
@@ -279,7 +280,7 @@ def test_a_datastore_whose_directory_is_deleted_restarts_and_syncs(cluster: Clus
         wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30)
     cluster.wait_equal()
     os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
-    shutil.rmtree(os.path.join(node.conf["data_dir"], "datastore"))
+    shutil.rmtree(Path(node.conf["data_dir"], "datastore"))
     os.kill(pid, signal.SIGKILL)
     wait_for(lambda: figures(node)["log_full_syncs"], 60, "the sync")
     cluster.wait_equal()
