@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from dynomite_mp.datastore import managed
-from tests.kit.cluster import many, running_cluster
+from tests.kit.cluster import is_user_key, many, running_cluster
 from tests.kit.load.bare_store import BareStore, Child, find_store_binary, free_port, own_address, wait_for_ping
 from tests.kit.nodes import Resp, wait_for
 from tests.kit.one_node import Findings
@@ -49,6 +49,11 @@ def started(binary, stack):
 
 def unequal(stores):
     return [key for key in WRITTEN if len({repr(whole(store, key) | {"expiry": 0}) for store in stores}) > 1]
+
+
+def user_keys(stores):
+    """Return all keys but those with the log's position, which a replica writes again after a flush."""
+    return [key for store in stores for key in store.call("KEYS", "*") if is_user_key(key)]
 
 
 def holds(condition):
@@ -106,7 +111,7 @@ def check(binary, findings):
             scanned.update(keys)
         findings.check(listed == scanned and b"h" in listed, f"KEYS finds {len(listed)} keys, SCAN {len(scanned)}")
         is_flushed = clients[0].call("FLUSHALL") == b"OK"
-        findings.check(is_flushed and holds(lambda: not any(one.call("KEYS", "*") for one in stores)), "FLUSHALL")
+        findings.check(is_flushed and holds(lambda: not user_keys(stores)), f"FLUSHALL leaves {user_keys(stores)}")
 
         if databases == "served":
             different = newer_options.differences(cluster.nodes[1], bare, stores, 7)

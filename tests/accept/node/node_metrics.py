@@ -126,6 +126,7 @@ def clients_that_misbehave(node: Node) -> None:
 def datastore_that_fails(node: Node, store: BareStore) -> BareStore:
     """Stopped past the deadline, back, then killed with requests under way, then another one; that one."""
     os.kill(store.pid, signal.SIGSTOP)
+    send(node, b"EVAL return(1) 1 a\r\n", 1.2)
     for _ in range(3):
         send(node, b"GET a\r\nGET b\r\nGET c\r\nGET d\r\n", 1.2)
     os.kill(store.pid, signal.SIGCONT)
