@@ -152,7 +152,7 @@ accept: $(TEST_TOOLS) ## measure what is promised; TOPIC="a b" picks some, ARGS 
 
 .PHONY: accept-short
 accept-short: $(TEST_TOOLS) ## the short form of every acceptance script, with one line for each; TOPIC="a b" picks some
-	$(PY) -m tests.accept --short $(TOPIC)
+	$(PY) -m tests.accept --short $(TOPIC) $(ARGS)
 
 .PHONY: model
 model: $(VENV)/.venv-made ## check the model of the replication log with Spin, which is installed when root; ARGS picks some

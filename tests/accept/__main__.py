@@ -1,28 +1,36 @@
-"""Runs the acceptance scripts: `python -m tests.accept [TOPIC ...] [--list] [--short] [-- ARGS]`.
+"""Runs the acceptance scripts: `python -m tests.accept [TOPIC ...] [--list] [--short [--jobs N]] [-- ARGS]`.
 
 An acceptance script is a module in a folder here with TOPIC (one word), TITLE (one line) and main(argv) -> int. It
 measures one thing that is promised, prints the figure, and returns 0 when the promise holds. It may be slow, and it
 may need programs that are not everywhere; SKIPPED says so.
 
-Every script has a short form. Its arguments are `--short`, unless the module names others in SHORT.
+Every script has a short form. Its arguments are `--short`, unless the module names others in SHORT. Several short
+forms run at once. A script whose figures need an idle machine sets ALONE, and runs after the others.
 """
 
 import argparse
 import importlib
+import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-from tests.kit.one_node import SKIPPED
+from tests.kit.nodes import hear_interrupts
+from tests.kit.one_node import MISSED, SKIPPED
 
 OUTPUTS = Path("build/accept")
 SHORT_LIMIT_S = 900
-WORDS = {0: "holds", SKIPPED: "skipped"}
+WORDS = {0: "holds", SKIPPED: "skipped", MISSED: "MISSES"}
+PASSING = {0, SKIPPED}
 
 
 @dataclass(frozen=True)
@@ -34,16 +42,17 @@ class Script:
     title: str
     main: Callable[[Sequence[str]], int]
     short: str
+    is_alone: bool
 
 
-def scripts() -> list[Script]:
+def scripts(pattern: str = "[!_]*") -> list[Script]:
     """All scripts of all folders, by topic and name. Modules without TOPIC are parts that scripts share."""
     found = []
-    for path in Path(__file__).parent.glob("*/[!_]*.py"):
+    for path in Path(__file__).parent.glob(f"*/{pattern}.py"):
         module = importlib.import_module(f"tests.accept.{path.parent.name}.{path.stem}")
         if hasattr(module, "TOPIC"):
-            short = getattr(module, "SHORT", "--short")
-            found.append(Script(path.stem, module.TOPIC, module.TITLE, module.main, short))
+            short, is_alone = getattr(module, "SHORT", "--short"), getattr(module, "ALONE", False)
+            found.append(Script(path.stem, module.TOPIC, module.TITLE, module.main, short, is_alone))
     return sorted(found, key=lambda script: (script.topic, script.name))
 
 
@@ -59,7 +68,7 @@ def chosen(all_scripts: Sequence[Script], words: Sequence[str]) -> list[Script]:
 def run(script: Script, argv: Sequence[str]) -> int:
     """Runs one script; a script that raises has failed."""
     print(f"== {script.topic}: {script.title} ({script.name})", flush=True)
-    start = time.monotonic()
+    start, cpu_s = time.monotonic(), sum(os.times()[:4])
     try:
         code = script.main(argv)
     except SystemExit as error:
@@ -69,24 +78,44 @@ def run(script: Script, argv: Sequence[str]) -> int:
     except Exception:
         traceback.print_exc()
         code = 1
-    print(f"-- {WORDS.get(code, 'FAILS')} after {time.monotonic() - start:.1f} s", flush=True)
+    took = f"{time.monotonic() - start:.1f} s, with {sum(os.times()[:4]) - cpu_s:.1f} s of CPU time"
+    print(f"-- {WORDS.get(code, 'FAILS')} after {took}", flush=True)
     return code
 
 
-def run_short(script: Script) -> int:
+def run_short(interrupted: threading.Event, script: Script) -> int:
     """Run the short form in a process of its own, and print one line. The script's output goes to a file."""
     OUTPUTS.mkdir(parents=True, exist_ok=True)
     path, start = OUTPUTS / f"{script.name}.log", time.monotonic()
-    command = [sys.executable, "-m", "tests.accept", "--one", script.name, "--", *script.short.split()]
-    with path.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
-        try:
-            process.wait(SHORT_LIMIT_S)
-        except subprocess.TimeoutExpired:
-            process.send_signal(signal.SIGINT)  # so that it ends its nodes
+    command = [sys.executable, "-u", "-m", "tests.accept", "--one", script.name, "--", *script.short.split()]
+    # Linux divides the CPU between sessions, and each node has its own. Scripts that shared one would starve.
+    start_process = partial(subprocess.Popen, start_new_session=True, preexec_fn=hear_interrupts)
+    with path.open("w") as output, start_process(command, stdout=output, stderr=output) as process:
+        while process.poll() is None:
+            if interrupted.wait(0.1) or time.monotonic() > start + SHORT_LIMIT_S:
+                process.send_signal(signal.SIGINT)  # so that it ends its nodes
+                break
     word = WORDS.get(process.returncode, "FAILS")
     remark = script.title if process.returncode == 0 else f"see {path}"
-    print(f"{word:<8} {script.name:<28} {time.monotonic() - start:4.0f} s  {remark}", flush=True)
+    print(f"{word:<8} {script.name:<28} {time.monotonic() - start:4.0f} s  {remark}\n", end="", flush=True)
     return process.returncode
+
+
+def run_all_short(selected: Sequence[Script], jobs: int) -> list[int]:
+    """Run the short forms, and print the totals. Return their exit codes."""
+    start, codes, interrupted = time.monotonic(), list[int](), threading.Event()
+    for is_alone in (False, True):
+        group = [script for script in selected if script.is_alone == is_alone]
+        with ThreadPoolExecutor(1 if is_alone else jobs) as pool:
+            try:
+                codes += pool.map(partial(run_short, interrupted), group)
+            except KeyboardInterrupt:
+                interrupted.set()
+                raise
+    totals = Counter(WORDS.get(code, "FAILS") for code in codes)
+    counts = ", ".join(f"{word}: {count}" for word, count in totals.most_common())
+    print(f"{len(codes)} scripts in {time.monotonic() - start:.0f} s; {counts}")
+    return codes
 
 
 def main() -> int:
@@ -94,23 +123,24 @@ def main() -> int:
     parser.add_argument("topics", nargs="*", metavar="TOPIC", help="topic or script; without any, all of them")
     parser.add_argument("--list", action="store_true", help="only list the scripts")
     parser.add_argument("--short", action="store_true", help="run the short forms, and print one line for each")
+    parser.add_argument("--jobs", type=int, default=3, help="short forms that run at once (default: 3)")
     parser.add_argument("--one", metavar="SCRIPT", help=argparse.SUPPRESS)
     own, _, passed_on = partition(sys.argv[1:], "--")
     options = parser.parse_args(own)
     if options.one:
-        return run(next(script for script in scripts() if script.name == options.one), passed_on)
+        return run(scripts(options.one)[0], passed_on)
     selected = chosen(scripts(), options.topics)
     if options.list:
         for script in selected:
             print(f"{script.topic:<14} {script.name:<28} {script.title}")
         return 0
     if options.short:
-        return int(not {run_short(script) for script in selected} <= WORDS.keys())
+        return int(not PASSING.issuperset(run_all_short(selected, options.jobs)))
     codes = {script.name: run(script, passed_on) for script in selected}
     print("== summary")
     for script in selected:
         print(f"{WORDS.get(codes[script.name], 'FAILS'):<8} {script.topic}: {script.title}")
-    return int(any(code not in WORDS for code in codes.values()))
+    return int(not PASSING.issuperset(codes.values()))
 
 
 def partition(words: Sequence[str], mark: str) -> tuple[list[str], str, list[str]]:

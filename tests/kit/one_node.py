@@ -15,6 +15,7 @@ from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import AddressBlock, Node, wait_for
 
 SKIPPED = 77
+MISSED = 3
 MB = 1024 * 1024
 WORKERS = ("gossip", "replication", "admin")
 T = TypeVar("T")
@@ -80,12 +81,17 @@ class Findings:
     """Lines with a verdict, printed as they come; `code` is what the script returns."""
 
     def __init__(self) -> None:
-        self.failed = 0
+        self.failed = self.missed = 0
 
     def check(self, good: object, line: str) -> None:
         self.failed += not good
         print(f"{'ok  ' if good else 'FAIL'} {line}", flush=True)
 
+    def goal(self, is_met: object, line: str) -> None:
+        """Judge a figure of speed or cost. A miss fails the script too, but with a code of its own."""
+        self.missed += not is_met
+        print(f"{'ok  ' if is_met else 'MISS'} {line}", flush=True)
+
     @property
     def code(self) -> int:
-        return int(self.failed > 0)
+        return 1 if self.failed else MISSED if self.missed else 0

@@ -23,7 +23,8 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "active"
 TITLE = "a distant and lossy link carries 3,000 writes a second, and fills a new datacenter at 30,000 keys a second"
-SHORT = "--link-seconds 5 --keys 100000"
+SHORT = "--parts text sync --link-seconds 3 --keys 100000"
+ALONE = True
 LAYOUT = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
 RATE, LAG_S, BYTES_MOST, KEYS_PER_S = 3000, 2, 180, 30_000
 WRITE_BYTES, VALUE_BYTES = 110, 70
@@ -115,7 +116,7 @@ def check_full_sync(findings: Findings, keys: int, loss: float, settings: dict[s
         if loss:  # Reno limits each connection to about 90 kB/s
             print("    ", line)
         else:
-            findings.check(rate >= KEYS_PER_S, line)
+            findings.goal(rate >= KEYS_PER_S, line)
         with near.store() as one, far.store() as other:
             sample = [(b"GET", b"key:%09d" % number) for number in range(0, keys, 97)]
             findings.check(many(one, sample) == many(other, sample), f"{len(sample)} sampled keys are equal")

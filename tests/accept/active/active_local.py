@@ -18,7 +18,7 @@ from tests.kit.scenarios.all_commands import errands
 
 TOPIC = "active"
 TITLE = "no command at a local level waits for another datacenter"
-SHORT = "--count 500"
+SHORT = "--count 200 --levels DC_ONE,DC_QUORUM"
 LAYOUT = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}, "dc2": {"r1": "o"}}
 DELAY_MS = 600
 ADMINISTRATIVE = (

@@ -21,6 +21,7 @@ from tests.kit.scenarios.outage import partitioned
 TOPIC = "active"
 TITLE = "healing needs the same memory after a long outage as after a short one, and delays no client"
 SHORT = "--outage-megabytes 80 160"
+ALONE = True
 LAYOUT = {name: {"r1": "o"} for name in ("dc1", "dc2", "dc3")}
 KEYS, COUNTERS, VALUE_BYTES, PIPELINE = 1000, 100, 1000, 100
 MEMORY_SHARE, WAIT_LIMIT_S, PATIENCE_S = 1.2, 0.1, 1800
@@ -95,7 +96,7 @@ def main(argv: Sequence[str]) -> int:
         text = f"{megabytes} MB: equal after {result.healing_s:.0f} s {result.problems or ''}"
         findings.check(not result.problems, text)
         load_text = f"load average {psutil.getloadavg()[0]:.1f}"
-        findings.check(result.wait_s <= WAIT_LIMIT_S, f"the longest wait was {result.wait_s:.3f} s ({load_text})")
+        findings.goal(result.wait_s <= WAIT_LIMIT_S, f"the longest wait was {result.wait_s:.3f} s ({load_text})")
     shown = " and ".join(f"{peak:.0f}" for peak in peaks)
-    findings.check(max(peaks) <= MEMORY_SHARE * min(peaks), f"the largest io worker has peaked at {shown} MiB")
+    findings.goal(max(peaks) <= MEMORY_SHARE * min(peaks), f"the largest io worker has peaked at {shown} MiB")
     return findings.code

@@ -18,7 +18,7 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "active"
 TITLE = "after a partition of five minutes, two datacenters are equal within 30 s"
-SHORT = "--partition-seconds 10"
+SHORT = "--partition-seconds 3 --partition-rate 300"
 LAYOUT = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
 KEYS, FIELDS = 500, 20  # of each kind, and of each key
 LIMIT_S, PATIENCE_S = 30, 120

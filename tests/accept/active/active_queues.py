@@ -24,7 +24,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "active"
 TITLE = "job queues with producers and workers in two datacenters lose no job"
-SHORT = "--jobs 100 --modes home"
+SHORT = "--jobs 6 --modes home"
 LAYOUT = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
 DATABASES = {"home": 1, "no-home": 2}
 PROGRAMS = {"home": ("celery", "rq", "bullmq"), "no-home": ("celery", "rq")}

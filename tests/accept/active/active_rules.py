@@ -16,7 +16,7 @@ from tests.sim.log.merge_rules import KINDS, READS, RulesRun
 
 TOPIC = "active"
 TITLE = "three datacenters with delay and partitions end as the model of the merge rules says"
-SHORT = "--seeds 10"
+SHORT = "--seeds 2"
 SHOWN = 3
 
 

@@ -15,7 +15,7 @@ from tests.kit.transfers import at, succeeds, use_server
 
 TOPIC = "backup"
 TITLE = "an export loads in Redis 7.0 and Valkey 9 with equal values"
-SHORT = "--keys 2000"
+SHORT = "--keys 300"
 DATABASES = (0, 7)
 
 

@@ -10,14 +10,13 @@ from pathlib import Path
 
 from tests.kit import rdb_values as kit
 from tests.kit.cluster import running_cluster
-from tests.kit.one_node import Findings
+from tests.kit.one_node import Findings, options
 from tests.kit.transfers import Command, at, succeeds, use_server
 
 TOPIC = "backup"
 TITLE = "restore --at a second before a FLUSHALL gives the counters of that moment"
-SHORT = ""
 COUNTERS = [f"counter:{number}" for number in range(100)]
-COUNTING_S = 6
+COUNTING_S = 3
 PRECISION_S = 0.25  # a mark every 0.1 s, and the time that it takes to read it
 
 
@@ -35,7 +34,9 @@ def undo_flushall(binary: str, directory: Path, findings: Findings) -> None:
                 answered_s.append(time.time())
             moment_s = round(time.time() - 1, 3)
             kit.run(link, [("FLUSHALL",), ("SET", "later", 1)])
-            assert recording.stop()["ok"]
+            recorded = recording.stop()
+            assert recorded["ok"], recorded
+            print(*recorded["notes"], sep="\n")
         options = "--at", moment_s, "--replace", "--server", binary, "--work-dir", directory / "work"
         succeeds("restore", location, *options, *at(node))
         counts = [int(count) for count in node.call("MGET", *COUNTERS)]
@@ -50,9 +51,9 @@ def undo_flushall(binary: str, directory: Path, findings: Findings) -> None:
         findings.check(not cluster.replica_problems() and node.call("DBSIZE") == len(COUNTERS), "a repair keeps them")
 
 
-def main(_argv: Sequence[str]) -> int:
+def main(argv: Sequence[str]) -> int:
     findings = Findings()
-    for binary in kit.servers():
+    for binary in kit.servers()[: 1 if options(argv, TITLE).short else None]:
         with tempfile.TemporaryDirectory() as folder:
             undo_flushall(binary, Path(folder), findings)
     return findings.code

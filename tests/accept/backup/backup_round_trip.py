@@ -16,7 +16,7 @@ from tests.kit.transfers import Command, Writer, at
 
 TOPIC = "backup"
 TITLE = "1,000,000 keys go from 3 racks x 2 nodes, one of them killed, to 2 racks x 3 nodes and to RocksDB"
-SHORT = "--keys 20000"
+SHORT = "--keys 10000"
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 ROCKSDB = {"datastore_engine": "rocksdb", "datastore_persistence": "aof_everysec"}
 GROWTH_BYTES = 10 << 20

@@ -25,12 +25,12 @@ from tests.kit.transfers import Command, at, fails, s3_variables, succeeds, tool
 
 TOPIC = "backup"
 TITLE = "Redis and memcached clusters make the round trip through an S3 server"
-SHORT = "--keys 2000"
+SHORT = "--keys 1000"
 SOURCE = {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}
 TARGET = {"dc1": {"r1": "ooo", "r2": "ooo"}}
 PORTS = {"master": 11331, "volume": 11332, "filer": 11333, "s3": 11334}  # each also uses the port 10,000 higher
 S3_PORT = PORTS["s3"]
-ITEMS = 5000
+ITEMS = 1000
 
 
 @contextlib.contextmanager

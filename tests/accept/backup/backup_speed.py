@@ -3,6 +3,7 @@
 The restore's time is that of the whole command: starting, checking the files, and writing at DC_QUORUM.
 """
 
+import argparse
 import statistics
 import subprocess
 import tempfile
@@ -21,9 +22,9 @@ from tests.kit.transfers import Command, at, succeeds
 
 TOPIC = "backup"
 TITLE = "restore writes 30,000 keys a second into three racks"
-SHORT = "--keys 100000"
+SHORT = "--keys 100000 --rounds 1"
+ALONE = True
 PROMISED = 30_000
-ROUNDS = 3
 
 
 def restore_s(directory: Path, count: int) -> float:
@@ -48,7 +49,11 @@ def pipe_s(commands: Path, count: int) -> float:
 
 
 def main(argv: Sequence[str]) -> int:
-    count, findings = data_sets.key_count(argv, TITLE, 500_000), Findings()
+    parser = argparse.ArgumentParser(prog="backup_speed", description=TITLE)
+    parser.add_argument("--keys", type=int, default=500_000)
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parser.parse_known_args(argv)[0]
+    count, findings = options.keys, Findings()
     with tempfile.TemporaryDirectory() as folder:
         directory = Path(folder)
         with running_cluster({"dc1": {"r1": "o"}}) as cluster, cluster.nodes[0].connect(60) as link:
@@ -59,9 +64,9 @@ def main(argv: Sequence[str]) -> int:
             for batch in read_batches(stored.name, file_pieces(stored)):
                 commands = (("RESTORE", one.key, one.expires_ms, one.dump, "REPLACE", "ABSTTL") for one in batch)
                 file.writelines(map(hiredis.pack_command, commands))
-        rounds = [(restore_s(directory, count), pipe_s(directory / "commands", count)) for _ in range(ROUNDS)]
+        rounds = [(restore_s(directory, count), pipe_s(directory / "commands", count)) for _ in range(options.rounds)]
     for ours_s, theirs_s in rounds:
         print(f"     restore {count / ours_s:,.0f} keys a second, redis-cli --pipe {count / theirs_s:,.0f}")
     ours, theirs = (count / statistics.median(seconds) for seconds in zip(*rounds, strict=True))
-    findings.check(ours >= PROMISED, f"medians: restore {ours:,.0f} keys a second, redis-cli --pipe {theirs:,.0f}")
+    findings.goal(ours >= PROMISED, f"medians: restore {ours:,.0f} keys a second, redis-cli --pipe {theirs:,.0f}")
     return findings.code

@@ -41,6 +41,7 @@ OUTAGES = {
 """How many of the first nodes, what is done to them, and the client's settings."""
 
 
+SHORT_OUTAGES = {"1x3": ({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, OF_ONE_NODE)}
 BREAKS = {
     "killed": kill,
     "ended": lambda nodes: [node.stop() for node in nodes],
@@ -114,16 +115,17 @@ def throttled(cluster: Cluster, kind: str, per_second: int, seconds: float) -> t
 
 
 def main(argv: Sequence[str]) -> int:
-    findings, rounds = Findings(), 200 if options(argv, TITLE).short else 2000
-    for name, (layout, outages) in OUTAGES.items():
+    findings, is_short = Findings(), options(argv, TITLE).short
+    rounds, kinds = (100, list(KINDS)[:1]) if is_short else (2000, KINDS)
+    for name, (layout, outages) in (SHORT_OUTAGES if is_short else OUTAGES).items():
         with running_cluster(layout) as cluster:
-            for kind in KINDS:
+            for kind in kinds:
                 for count, how, settings in outages:
                     with opened(kind, f"dyno://{cluster.nodes[0].host}", **settings) as client:
                         is_good, line = outage(cluster, client, cluster.nodes[:count], how, rounds)
                     findings.check(is_good, f"{name}, {kind}, {count} nodes {how} {settings or ''}: {line}")
-    with running_cluster(LAYOUTS["2x3x2"]) as cluster:
-        for kind in KINDS:
+    with running_cluster(LAYOUTS["3x2" if is_short else "2x3x2"]) as cluster:
+        for kind in kinds:
             with opened(kind, f"dyno://{cluster.nodes[0].host}") as client:
                 found = {"drain": drained(cluster, client, rounds)}
             found["batch"] = batch_with_a_death(cluster, kind, 10_000)

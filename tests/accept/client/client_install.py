@@ -14,11 +14,10 @@ from pathlib import Path
 from dynomite_mp.client.hashing import murmur
 from dynomite_mp.membership.token import hash_key
 from tests.kit.cluster import figures, running_cluster
-from tests.kit.one_node import Findings
+from tests.kit.one_node import Findings, options
 
 TOPIC = "client"
 TITLE = "dynomite-mp-client installs without a compiler, and its calls have redis-py's types"
-SHORT = ""
 ROOT = Path(__file__).parents[3]
 USE = """
 import sys
@@ -44,10 +43,10 @@ def revealed(folder: Path, module: str, name: str) -> list[str]:
     return re.findall(r"user.py:\d+: (.*)", said)
 
 
-def main(_argv: Sequence[str]) -> int:
-    findings = Findings()
-    unlike = sum(murmur(key) != hash_key("murmur", key) for key in (b"key:%d" % number for number in range(1_000_000)))
-    findings.check(not unlike, f"Python's murmur and the node's differ for {unlike} of a million keys")
+def main(argv: Sequence[str]) -> int:
+    findings, keys = Findings(), 20_000 if options(argv, TITLE).short else 1_000_000
+    unlike = sum(murmur(key) != hash_key("murmur", key) for key in (b"key:%d" % number for number in range(keys)))
+    findings.check(not unlike, f"Python's murmur and the node's differ for {unlike} of {keys} keys")
     plain = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"CC": "false"}
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

@@ -21,7 +21,7 @@ LEFT_OUT_S = 0.2
 IN_NODE = """
 const [, host, port] = process.argv, ioredis = require('ioredis'), redis = require('redis')
 async function use(client) {
-  for (let n = 0; n < 2000; n++) {
+  for (let n = 0; n < 500; n++) {
     await client.set('js' + n, String(n))
     if (await client.get('js' + n) !== String(n)) throw new Error('js' + n)
   }
@@ -37,7 +37,7 @@ async function use(client) {
 
 
 def main(argv: Sequence[str]) -> int:
-    findings, operations = Findings(), 4000 if options(argv, TITLE).short else 100_000
+    findings, operations = Findings(), 800 if options(argv, TITLE).short else 100_000
 
     def check(name: str, cluster: Cluster, work: Callable[[], object], rack: str | None) -> None:
         forwarded, racks = hops(cluster, work)
@@ -75,5 +75,5 @@ def main(argv: Sequence[str]) -> int:
             script = ["node", "-e", IN_NODE, host, str(CLIENT_PORT)]
             check("ioredis, node-redis", cluster, lambda: subprocess.run(script, check=True, cwd=FOLDER), None)
         seconds = left_out_after_s(cluster)
-        findings.check(seconds < LEFT_OUT_S, f"a killed node is left out after {seconds * 1000:.0f} ms")
+        findings.goal(seconds < LEFT_OUT_S, f"a killed node is left out after {seconds * 1000:.0f} ms")
     return findings.code

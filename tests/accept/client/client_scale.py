@@ -27,6 +27,7 @@ from tests.kit.one_node import Findings, options
 
 TOPIC = "client"
 TITLE = "linear scale"
+ALONE = True
 RACKS = ("r1", "r2", "r3")
 SIZES = (24, 12, 6)
 WINDOW_S = 2.5
@@ -117,24 +118,25 @@ def no_sleep() -> Iterator[None]:
 
 
 def main(argv: Sequence[str]) -> int:
-    findings, rounds = Findings(), 3 if options(argv, TITLE).short else 11
+    findings = Findings()
+    sizes, rounds = (SIZES[1:], 1) if options(argv, TITLE).short else (SIZES, 11)
     with contextlib.ExitStack() as stack:
-        layouts = {size: {"dc1": dict.fromkeys(RACKS, "o" * (size // 3))} for size in SIZES}
+        layouts = {size: {"dc1": dict.fromkeys(RACKS, "o" * (size // 3))} for size in sizes}
         scales = {size: Scale(stack.enter_context(running_cluster(layout))) for size, layout in layouts.items()}
         stack.enter_context(no_sleep())
-        most = len(window(scales[max(SIZES)].cluster, 0, 2 * WINDOW_S)) / (2 * WINDOW_S)
-        print(f"{max(SIZES)} nodes take {most:.0f} operations a second at most")
+        most = len(window(scales[max(sizes)].cluster, 0, 2 * WINDOW_S)) / (2 * WINDOW_S)
+        print(f"{max(sizes)} nodes take {most:.0f} operations a second at most")
         for _ in range(rounds):
             for size, scale in scales.items():
-                measure(list(scales.values()), scale, most / 2 * size / max(SIZES))
+                measure(list(scales.values()), scale, most / 2 * size / max(sizes))
     costs = {size: statistics.median(scale.costs_us) for size, scale in scales.items()}
     for size, scale in scales.items():
         times_s, idle = sorted(scale.latencies_s), statistics.median(scale.idle_shares) / size
         mean_s, p99_s = statistics.mean(times_s), times_s[len(times_s) * 99 // 100]
         line = f"{size} nodes, {len(times_s) / rounds / WINDOW_S:.0f} a second: {costs[size]:.1f} us of CPU each, "
         line += f"mean {mean_s * 1000:.2f} ms, p99 {p99_s * 1000:.2f} ms"
-        findings.check(mean_s < MEAN_S and p99_s < P99_S, line)
-        findings.check(idle <= IDLE_SHARE, f"{size} nodes: an idle node uses {idle:.2%} of a core")
+        findings.goal(mean_s < MEAN_S and p99_s < P99_S, line)
+        findings.goal(idle <= IDLE_SHARE, f"{size} nodes: an idle node uses {idle:.2%} of a core")
     spread = max(costs.values()) / min(costs.values()) - 1
-    findings.check(spread <= SPREAD, f"the most CPU for an operation is {spread:.1%} above the least")
+    findings.goal(spread <= SPREAD, f"the most CPU for an operation is {spread:.1%} above the least")
     return findings.code

@@ -19,9 +19,10 @@ TITLE = "a shop, Celery and Django's cache work through DynoRedis"
 
 
 def main(argv: Sequence[str]) -> int:
-    findings, jobs = Findings(), 200 if options(argv, TITLE).short else 2000
+    findings = Findings()
+    layout, jobs = ("3x2", 200) if options(argv, TITLE).short else ("2x3x2", 2000)
     programs.install()
-    with BareStore() as bare, running_cluster(programs.LAYOUTS["2x3x2"], hash_tag='"{}"') as cluster:
+    with BareStore() as bare, running_cluster(programs.LAYOUTS[layout], hash_tag='"{}"') as cluster:
         for kind in KINDS:
             for database in (0, 1):
                 found = differences(kind, bare, f"redis://{cluster.nodes[3].host}:{CLIENT_PORT}/{database}")

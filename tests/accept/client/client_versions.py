@@ -1,5 +1,6 @@
 """Installs the client beside Celery 5.5, which needs redis-py 5, and runs jobs and the client's tests there."""
 
+import argparse
 import os
 import shutil
 import signal
@@ -15,9 +16,9 @@ from tests.kit.one_node import Findings
 
 TOPIC = "client"
 TITLE = "the client works with redis-py 5.2 to 8, and beside celery[redis]==5.5"
-SHORT = "5.2.0"
 ROOT = Path(__file__).parents[3]
 VERSIONS = ("5.2.0", "6.4.0", "7.4.1", "8.0.0")  # the tests' own environment has the newest
+TESTS = ("tests/unit/client", "tests/e2e/client")
 APPLICATION = """
 import os
 import signal
@@ -108,7 +109,11 @@ finally:
 
 
 def main(argv):
-    findings = Findings()
+    parser = argparse.ArgumentParser(prog="client_versions", description=TITLE)
+    parser.add_argument("versions", nargs="*", help="of redis-py")
+    parser.add_argument("--short", action="store_true", help="one version, and only the end-to-end tests of routing")
+    options, findings = parser.parse_args(argv), Findings()
+    tests = ["tests/e2e/client/test_client.py", "-k", "owner"] if options.short else TESTS
     plain = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -137,9 +142,9 @@ def main(argv):
         findings.check(done.stdout.split()[:1] == ["9900"], f"Celery 5.5 with redis-py {version} runs 100 jobs")
         findings.check(done.stdout.split()[1:] == ["stored"], "with its default timeouts, it leaves a seed that hangs")
 
-        for version in argv or VERSIONS:
+        for version in options.versions or VERSIONS[: 1 if options.short else None]:
             subprocess.run([*install, "--no-deps", "--target", folder / version, f"redis=={version}"], check=True)
-            words = [sys.executable, "-m", "pytest", "-q", "--tb=short", "tests/unit/client", "tests/e2e/client"]
+            words = [sys.executable, "-m", "pytest", "-q", "--tb=short", *tests]
             environ = plain | {"PYTHONPATH": str(folder / version)}
             done = subprocess.run(words, cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True)
             said = done.stdout if done.returncode else done.stdout.splitlines()[-1]

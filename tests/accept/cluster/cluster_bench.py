@@ -15,15 +15,18 @@ from tests.kit.one_node import SKIPPED, Findings, options
 
 TOPIC = "cluster"
 TITLE = "CPU per request of clusters against C Dynomite"
+ALONE = True
 
 
 def main(argv: Sequence[str]) -> int:
     short = options(argv, TITLE).short
     scenario = SCENARIOS["cluster"]
+    if short:
+        scenario = scenario.with_loads("|".join(f"^{name}$" for goal in scenario.goals for name in goal.loads))
     found = bench(scenario, rounds=1 if short else 5, quick=short, json_path=None, only={"dynomite-mp", "dynomite-c"})
     findings = Findings()
     for row in found["goals"]:
         goal = Goal(row["figure"], tuple(row["loads"]), row["against"], row["at_most"], row["hoped"])
         if row["met"] is not None:
-            findings.check(row["met"], Verdict(goal, row["load"], row["ratio"], row["met"]).line())
+            findings.goal(row["met"], Verdict(goal, row["load"], row["ratio"], row["met"]).line())
     return findings.code or (SKIPPED if found["missing"] else 0)

@@ -55,7 +55,7 @@ def main(argv: Sequence[str]) -> int:
         if asked.only not in shape.name:
             continue
         print(f"{shape.name}: {shape.layout}")
-        for line, problems in run_shape(shape, LEVELS, 400 if asked.short else 10_000, asked.seed):
+        for line, problems in run_shape(shape, LEVELS, 150 if asked.short else 10_000, asked.seed):
             for problem in problems[:10]:
                 print(problem)
             findings.check(not problems, line)

@@ -27,13 +27,13 @@ TITLE = "what each level answers for 1 to 5 racks that disagree, fail, time out 
 def main(argv: Sequence[str]) -> int:
     short = options(argv, TITLE).short
     findings = Findings()
-    for racks in (2, 3) if short else (1, 2, 3, 4, 5):
+    for racks in (1,) if short else (1, 2, 3, 4, 5):  # `make test` runs two and three racks
         for line, problems in of_racks(racks):
             for problem in problems[:10]:
                 print(problem)
             findings.check(not problems, line)
     for level, layout in (("DC_SAFE_QUORUM", THREE_RACKS), ("DC_EACH_SAFE_QUORUM", TWO_DATACENTERS)):
-        line, problems = concurrent_increments(20 if short else 400, level, layout)
+        line, problems = concurrent_increments(5 if short else 400, level, layout)
         for problem in problems[:10]:
             print(problem)
         findings.check(not problems, line)

@@ -71,7 +71,7 @@ SCENARIOS = (
     Scenario("two datacenters, encrypted everywhere", ONE_FAR_RACK, levels=LEVELS, c_levels=("DC_ONE",),
              c_copies=False, conf={"secure_server_option": "all"}),
 )  # fmt: skip
-SHORT_SCENARIOS = (SCENARIOS[0], SCENARIOS[3], SCENARIOS[6])
+SHORT_SCENARIOS = (SCENARIOS[0], SCENARIOS[3])
 
 
 def main(argv: Sequence[str]) -> int:
@@ -84,7 +84,7 @@ def main(argv: Sequence[str]) -> int:
         if asked.only not in scenario.name:
             continue
         print(f"{scenario.name}: {scenario.layout}")
-        for line, problems in run_scenario(scenario, 300 if asked.short else 3000, asked.seed):
+        for line, problems in run_scenario(scenario, 100 if asked.short else 3000, asked.seed):
             for problem in problems[:10]:
                 print(problem)
             findings.check(not problems, line)

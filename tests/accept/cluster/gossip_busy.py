@@ -21,7 +21,8 @@ from typing import Any
 
 TOPIC = "gossip"
 TITLE = "12 nodes beside 8 busy processes: no false alarm, a killed one known to all in 3 s"
-SHORT = "--seconds 10 --kills 1"
+SHORT = "--seconds 2 --kills 1"
+ALONE = True
 LIMIT_MS = 3000
 PORT = 8190
 HOG = "while True: pass"

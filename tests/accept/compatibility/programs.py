@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import fcntl
 import itertools
 import json
 import os
@@ -34,6 +35,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "programs"
 TITLE = "Celery, RQ, BullMQ and others do each job once"
+SHORT = "--jobs 20 --layout 3x2 --only rq bullmq sidekiq laravel caches"
 ROOT = Path(__file__).parents[3]
 FOLDER = ROOT / ".venv" / "programs"
 FROM_PYPI = "celery packaging redis rq huey dramatiq django-redis cachelib pottery channels_redis"
@@ -84,6 +86,13 @@ THROUGH_DYNO = {"dyno_celery": PROGRAMS["celery"], "dyno_django": Program(0)}
 
 
 def install() -> None:
+    """Install the frameworks. Of several scripts, one does it and the others wait."""
+    with FOLDER.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _install()
+
+
+def _install() -> None:
     stamp = FOLDER / "installed"
     if stamp.exists() and stamp.read_text() == FROM_PYPI + FROM_NPM:
         return
@@ -188,7 +197,6 @@ def end_group(pid: int) -> None:
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="programs", description=TITLE)
-    parser.add_argument("--short", action="store_true", help="200 jobs")
     parser.add_argument("--jobs", type=int, default=10_000)
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=list(LAYOUTS))
     parser.add_argument("--only", choices=PROGRAMS, nargs="+", default=list(PROGRAMS))
@@ -196,7 +204,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--engines", default="", metavar="NAME,NAME", help="datastore_engine of each rack")
     options = parser.parse_args(argv)
     install()
-    findings, jobs = Findings(), 200 if options.short else options.jobs
+    findings, jobs = Findings(), options.jobs
     for layout, is_php in itertools.product(options.layout, (False, True)):
         if not (names := [name for name in options.only if (name in ON_PHPREDIS) == is_php]):
             continue

@@ -33,6 +33,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "redis_suite"
 TITLE = "nodes pass what a bare server passes of Redis' own tests"
+SHORT = "--only type/incr"
 UNITS = (
     *(f"type/{name}" for name in ("string", "incr", "hash", "list", "list-2", "list-3", "set", "zset")),
     *("type/stream", "type/stream-cgroups"),
@@ -186,7 +187,6 @@ def copy_tests(source: Path, copy: Path, *, is_cluster: bool, is_follower: bool)
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
-    parser.add_argument("--short", action="store_true", help="the first file")
     parser.add_argument("--only", choices=UNITS, nargs="+", default=UNITS)
     form = parser.add_mutually_exclusive_group()
     form.add_argument("--cluster", action="store_true", help="database 1 of three racks of two nodes")
@@ -205,7 +205,7 @@ def main(argv: Sequence[str]) -> int:
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder)
         copy_tests(source, copy, is_cluster=options.cluster, is_follower=options.follower)
-        for unit in options.only[:1] if options.short else options.only:
+        for unit in options.only:
             wanted = [name for name, why in outcomes(copy, unit, bare_server).items() if not why]
             found = outcomes(copy, unit, server, listed)
             failed = {name: why for name in wanted if (why := found.get(name, "it has not run"))}

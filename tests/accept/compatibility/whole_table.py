@@ -21,11 +21,11 @@ LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "3x2": RACKS, "3x2-fanout": RACKS}
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
-    parser.add_argument("--short", action="store_true", help="5,000 commands, not 50,000")
+    parser.add_argument("--short", action="store_true", help="500 commands, not 50,000")
     parser.add_argument("--layout", choices=LAYOUTS, nargs="+", default=list(LAYOUTS))
     parser.add_argument("--seed", type=int, default=1)
     options, findings = parser.parse_args(argv), Findings()
-    count = 5000 if options.short else 50_000
+    count = 500 if options.short else 50_000
     for layout in options.layout:
         with running_cluster(LAYOUTS[layout], replication="fanout" if "fanout" in layout else "log") as cluster:
             for database in (0, 1):

@@ -16,11 +16,12 @@ from tests.kit.scenarios.disk_commands import dual_run
 
 TOPIC = "disk"
 TITLE = "random commands get the replies of a bare server, through kills and checkpoints"
+SHORT = "--short --engines rocksdb"
 
 
 def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
-    count, crashes = (5000, 3) if is_short else (20_000, 10)
+    count, crashes = (600, 2) if is_short else (20_000, 10)
     for seed, engine in enumerate(engines):
         for cache_bytes, kills in ((16 << 20, True), (1 << 16, True), (1 << 16, False)):
             with (

@@ -21,6 +21,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "disk"
 TITLE = "expired keys leave the disk, and the store never looks dead"
+SHORT = "--short --engines rocksdb"
 SILENCE_S = 0.5
 SHRINKING = ("leveldb", "rocksdb")
 
@@ -41,22 +42,21 @@ def keep_asking(store: DiskStore, waits: list[float], over: threading.Event) -> 
             waits.append(time.monotonic() - began_s)
 
 
-def write_of(number: int, rng: random.Random) -> list[tuple[bytes, ...]]:
+def write_of(number: int, rng: random.Random, ttl: bytes) -> list[tuple[bytes, ...]]:
     """One of five is a hash."""
     key, value = b"key:%d" % number, rng.randbytes(100)
-    return (
-        [(b"SET", key, value, b"EX", b"20")] if number % 5 else [(b"HSET", key, b"f", value), (b"EXPIRE", key, b"20")]
-    )
+    return [(b"SET", key, value, b"EX", ttl)] if number % 5 else [(b"HSET", key, b"f", value), (b"EXPIRE", key, ttl)]
 
 
-def run(store: DiskStore, keys: int) -> tuple[bool, str]:
+def run(store: DiskStore, keys: int, ttl_s: int) -> tuple[bool, str]:
     rng, waits, over = random.Random(1), [], threading.Event()
+    ttl = b"%d" % ttl_s
     (asker := threading.Thread(target=keep_asking, args=(store, waits, over))).start()
     try:
         with store.connect() as client:
             for first in range(0, keys, 1000):
-                many(client, [words for number in range(first, first + 1000) for words in write_of(number, rng)])
-        due_s = time.monotonic() + 20
+                many(client, [words for number in range(first, first + 1000) for words in write_of(number, rng, ttl)])
+        due_s = time.monotonic() + ttl_s
         store.checkpoint()
         before = size_of(store.directory)
         wait_for(lambda: store.call("DBSIZE") == 0, 600, poll_s=0.2)
@@ -80,6 +80,6 @@ def main(argv: Sequence[str]) -> int:
             tempfile.TemporaryDirectory() as folder,
             running_store(engine, Path(folder), cache_bytes=256 << 20) as store,
         ):
-            is_good, line = run(store, 100_000 if is_short else 1_000_000)
+            is_good, line = run(store, 50_000, 6) if is_short else run(store, 1_000_000, 20)
             findings.check(is_good, f"{engine}: {line}")
     return findings.code

@@ -1,12 +1,14 @@
 """A rack moves from Redis 7.4 or later to a disk engine and back. Hashes keep the expiries of their fields.
 
-The first redis-server on PATH is the datastore of the other racks.
+The other racks run the Redis 8 of `make tools`, or else the first redis-server on PATH.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
+import sys
 import time
 from collections.abc import Sequence
 
@@ -19,6 +21,7 @@ from tests.kit.scenarios.disk_engines import ONE_EACH, change
 
 TOPIC = "disk"
 TITLE = "hashes with expiring fields move from Redis to the disk and back"
+PATH = f"{sys.prefix}/redis-8/bin:{os.environ['PATH']}"
 EXPIRES_MS = int(time.time() + 86400) * 1000
 
 
@@ -29,14 +32,15 @@ def kept(node: Node, count: int) -> int:
 
 
 def main(argv: Sequence[str]) -> int:
-    (names, _), findings, path = chosen_engines(argv, TITLE), Findings(), shutil.which("redis-server")
+    (names, is_short), findings = chosen_engines(argv, TITLE), Findings()
+    path = shutil.which("redis-server", path=PATH)
     if path is None or shutil.which("valkey-server") or managed.identify(path).version < (7, 4, 0):
         print("this needs redis-server 7.4 or later on PATH, and no valkey-server")
         return SKIPPED
-    for count in (200, 6000):  # copied key by key, and from a snapshot
+    for count in (200,) if is_short else (200, 6000):
         with (
             contextlib.closing(Engines()) as engines,
-            running_cluster(ONE_EACH, prepare=engines.giving(["valkey"])) as cluster,
+            running_cluster(ONE_EACH, prepare=engines.giving(["valkey"]), environ={"PATH": PATH}) as cluster,
         ):
             with cluster.nodes[0].connect(30) as client:
                 for number in range(count):

@@ -19,6 +19,7 @@ from tests.kit.scenarios import disk_full
 
 TOPIC = "disk"
 TITLE = "a full disk loses no acknowledged write, and every engine recovers"
+SHORT = "--short --engines lmdb"
 SMALL_MARIADB = ("--innodb-log-file-size=8M", "--innodb-autoextend-increment=1")
 
 

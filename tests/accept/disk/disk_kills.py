@@ -16,6 +16,7 @@ from tests.kit.scenarios.disk_kills import run
 
 TOPIC = "disk"
 TITLE = "kill -9 under 5,000 writes a second"
+SHORT = "--short --engines rocksdb"
 LAYOUTS = {"a lone node": {"dc1": {"a": "o"}}, "three racks": {"dc1": {"a": "o", "b": "o", "c": "o"}}}
 
 
@@ -27,6 +28,6 @@ def main(argv: Sequence[str]) -> int:
                 contextlib.closing(Engines()) as engines,
                 running_cluster(layout, prepare=engines.giving([name])) as cluster,
             ):
-                is_good, line = run(cluster, engines, 4 if is_short else 20, 5000, 1.0)
+                is_good, line = run(cluster, engines, 3 if is_short else 20, 5000, 1.0)
                 findings.check(is_good, f"{name}, {title}: {line}")
     return findings.code

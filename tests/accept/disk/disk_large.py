@@ -1,6 +1,6 @@
 """A list of more than 512 MiB is served after it has left memory, and stops growing at the limit of 1 GiB.
 
-It needs about 8 GiB of memory. With --short the list stays at 600 MiB.
+It needs about 8 GiB of memory. With --short the list stays at 520 MiB.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "disk"
 TITLE = "a list of more than 512 MiB is served, and a larger one than 1 GiB does not grow"
+SHORT = "--short --engines lmdb"
 ELEMENT = os.urandom(1 << 20)
 AT_ONCE = 20
 
@@ -50,6 +51,6 @@ def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
     for engine in engines:
         with tempfile.TemporaryDirectory() as folder, running_store(engine, Path(folder)) as store:
-            is_good, line = run(store, 600 if is_short else 1500)
+            is_good, line = run(store, 520 if is_short else 1500)
             findings.check(is_good, f"{engine}: {line}")
     return findings.code

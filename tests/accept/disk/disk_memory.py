@@ -2,7 +2,7 @@
 is killed, and a tenth that is read again and again comes at least half as fast as from a node that holds no more.
 
 The limit is that of a cgroup below the one that this script is in, so it needs root. It holds all processes of the
-node, and MariaDB.
+node, and MariaDB. The short form has a quarter of the data.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "disk"
 TITLE = "data four times the memory limit"
+SHORT = "--short --engines lmdb"
 MIB = 1 << 20
 LIMIT_BYTES, CACHE_BYTES, VALUE_BYTES = 400 * MIB, 176 * MIB, 4000
 WITH_MARIADB = 1.5  # times as much of each
@@ -94,8 +95,10 @@ def wrong_of(node: Node, numbers: Sequence[int]) -> int:
         )
 
 
-def measure(engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack, findings: Findings) -> None:
-    keys = 4 * limit.most_bytes // VALUE_BYTES
+def measure(
+    engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack, findings: Findings, *, is_short: bool
+) -> None:
+    keys = (1 if is_short else 4) * limit.most_bytes // VALUE_BYTES
     hot = keys // 10
     large, small = (nodes.make(datastore_cache_bytes=CACHE_BYTES * limit.most_bytes // LIMIT_BYTES) for _ in range(2))
     for node in (large, small):
@@ -105,7 +108,7 @@ def measure(engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack
             node.start(timeout_s=60)
     stack.callback(nodes.destroy)
     errors = fill(large, keys) + fill(small, hot)
-    errors += wrong_of(large, random.Random(1).sample(range(keys), 20_000))
+    errors += wrong_of(large, random.Random(1).sample(range(keys), 2000 if is_short else 20_000))
     for node in (large, small):
         with node.store() as store:
             wait_for(lambda store=store: figure_of(store, "disk_unstored_bytes") == "0", 120, poll_s=0.5)
@@ -127,7 +130,7 @@ def measure(engine: str, limit: Limit, nodes: Nodes, stack: contextlib.ExitStack
 
 
 def main(argv: Sequence[str]) -> int:
-    (engines, _), findings = chosen_engines(argv, TITLE), Findings()
+    (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
     for engine in engines:
         with contextlib.ExitStack() as stack:
             try:
@@ -137,5 +140,5 @@ def main(argv: Sequence[str]) -> int:
                 return SKIPPED
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             stack.callback((nodes := Nodes(stack.enter_context(AddressBlock.acquire()), folder)).destroy)
-            measure(engine, limit, nodes, stack, findings)
+            measure(engine, limit, nodes, stack, findings, is_short=is_short)
     return findings.code

@@ -60,7 +60,7 @@ def move(findings: Findings, names: Sequence[str], keys: int) -> None:
 
 def main(argv: Sequence[str]) -> int:
     (names, is_short), findings = chosen_engines(argv, TITLE), Findings()
-    keys = 6000 if is_short else 30_000
+    keys = 1200 if is_short else 30_000
     for first in range(0, len(names), 3):
         three = [*names[first : first + 3], "valkey", *names][:3]
         mend(findings, three, keys)

@@ -25,6 +25,7 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "disk"
 TITLE = "a copy of the files without their unsynced part"
+SHORT = "--short --engines lmdb"
 SMALL_MARIADB = ("--innodb-log-file-size=16M",)
 
 

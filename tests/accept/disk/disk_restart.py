@@ -20,6 +20,8 @@ from tests.kit.one_node import Findings
 
 TOPIC = "disk"
 TITLE = "a restart does not take longer with more keys"
+SHORT = "--short --engines lmdb"
+ALONE = True
 LAYOUT = {"dc1": {"a": "o", "b": "o", "c": "o"}}
 MISSED, FEW, MANY, ROUNDS, TIMES = 6000, 24_000, 1_000_000, 5, 1.5
 
@@ -54,7 +56,7 @@ def back_s(cluster: Cluster, turn: int, keys: int) -> float:
 
 def main(argv: Sequence[str]) -> int:
     (names, is_short), findings = chosen_engines(argv, TITLE), Findings()
-    sizes = (FEW, MANY // 10 if is_short else MANY)
+    sizes, rounds = ((FEW, MANY // 10), 2) if is_short else ((FEW, MANY), ROUNDS)
     for name in names:
         with contextlib.ExitStack() as stack:
             clusters = []
@@ -63,9 +65,9 @@ def main(argv: Sequence[str]) -> int:
                 clusters.append(stack.enter_context(running_cluster(LAYOUT, prepare=engines.giving([name]))))
                 fill(clusters[-1], keys)
             times = [
-                [back_s(one, turn, keys) for one, keys in zip(clusters, sizes, strict=True)] for turn in range(ROUNDS)
+                [back_s(one, turn, keys) for one, keys in zip(clusters, sizes, strict=True)] for turn in range(rounds)
             ]
         few_s, many_s = map(statistics.median, zip(*times, strict=True))
         line = f"{name}: {few_s:.2f} s with {sizes[0]} keys, {many_s:.2f} s with {sizes[1]}: {many_s / few_s:.2f} x"
-        findings.check(many_s <= TIMES * few_s, line)
+        findings.goal(many_s <= TIMES * few_s, line)
     return findings.code

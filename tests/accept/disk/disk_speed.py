@@ -21,6 +21,7 @@ from tests.kit.one_node import Findings
 
 TOPIC = "disk"
 TITLE = "CPU of node and store beside node and Redis"
+ALONE = True
 GOALS = {"lmdb": 2.0, "leveldb": 3.0, "rocksdb": 3.0, "mysql": 6.0}
 KEYS, LEAST_BYTES = 200_000, 16 << 20
 LINES = {
@@ -70,11 +71,11 @@ def compare(engines: Sequence[str], names: Sequence[str], rounds: int, requests:
 
 def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
-    rounds = 3 if is_short else 5
+    rounds = 1 if is_short else 5
     for (engine, name), (cost, times) in compare(engines, ("SET", "GET"), rounds, 600_000).items():
         line = f"{engine} {name}: {cost:.2f} us, {times:.2f} x"
         if engine in GOALS:
-            findings.check(times <= GOALS[engine], f"{line} (at most {GOALS[engine]:g})")
+            findings.goal(times <= GOALS[engine], f"{line} (at most {GOALS[engine]:g})")
         else:
             print(f"     {line}")
     if not is_short:

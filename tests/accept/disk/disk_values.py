@@ -20,13 +20,14 @@ from tests.kit.scenarios.disk_values import both_ways
 
 TOPIC = "disk"
 TITLE = "DUMP and RESTORE both ways with Redis 7 and Valkey 9"
+SHORT = "--short --engines lmdb"
 
 
 def main(argv: Sequence[str]) -> int:
     (engines, is_short), findings = chosen_engines(argv, TITLE), Findings()
     servers = {binary.label: binary.path for binary in map(managed.identify, managed.candidates(os.environ))}
     findings.check(len(servers) > 1, f"servers here: {', '.join(servers)}")
-    count = 100 if is_short else 1000
+    count = 30 if is_short else 1000
     for seed, engine in enumerate(engines):
         for bench, path in servers.items():
             with tempfile.TemporaryDirectory() as folder, running_store(engine, Path(folder)) as store:

@@ -67,6 +67,7 @@ from tests.kit.scenarios.full_load import CLOCK_OFFSET_MS_MOST, all_differing, c
 
 TOPIC = "chaos"
 TITLE = "a cluster under random faults: nothing wrong, lost or doubled"
+SHORT = "--minutes 0.05 --longest 2 --calm 1 --rate 600"
 KINDS = (
     "kill-node", "kill-supervisor", "term-node", "kill-worker", "kill-datastore", "pause-node", "pause-process",
     "partition", "partition-link", "partition-datacenter", "fill-disks",

@@ -20,7 +20,7 @@ from dynomite_mp.datastore.engines import ENGINES
 from tests.kit.cluster import LAYOUTS, LEVELS
 from tests.kit.faults import FAULTS, RECOVERY_FAULTS, Cuts, HintDisks, Stage, running_stage
 from tests.kit.load import memcache_history
-from tests.kit.load.disk_store import giving_datastore
+from tests.kit.load.disk_store import giving_datastore, lacks
 from tests.kit.nodes import Node
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
@@ -32,6 +32,7 @@ from tests.kit.workloads import KINDS
 
 TOPIC = "contract"
 TITLE = "the history of clients under random faults keeps the replication contract"
+SHORT = "--seconds 6 --longest 2"
 DEFAULT_FAULTS = (
     "kill-node", "term-node", "kill-io", "kill-datastore", "pause-node", "pause-datastore",
     "partition", "partition-rack", "partition-one-way", "partition-partial", "clock-jump",
@@ -114,6 +115,9 @@ def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
 
 def main(argv: Sequence[str]) -> int:
     options = parsed(argv)
+    if options.datastore in ENGINES and lacks(options.datastore):
+        print(f"this needs: {lacks(options.datastore)}")
+        return SKIPPED
     options.faults = [*options.faults, *((*RECOVERY_FAULTS, "full") if options.recovery else ())]
     with stage_of(options) as stage:
         stage.clock_jump_ms = options.clock_jump_ms

@@ -74,7 +74,7 @@ def waiters(cluster: Cluster, count: int, findings: Findings) -> None:
         wait_for(lambda: sum(node.call("CLIENT", "LIST").count(b"flags=b") for node in cluster.nodes) == count, 60)
         found = costs(cluster)
     findings.check(found[1] <= connections, f"{count} blocked: {found[1]} datastore connections, {connections} before")
-    findings.check(found[0] < share + IDLE_SHARE, f"an io worker takes {found[0]:.2%} of a core, {share:.2%} before")
+    findings.goal(found[0] < share + IDLE_SHARE, f"an io worker takes {found[0]:.2%} of a core, {share:.2%} before")
 
 
 def scan(cluster: Cluster, keys: int, findings: Findings) -> None:
@@ -94,12 +94,12 @@ def scan(cluster: Cluster, keys: int, findings: Findings) -> None:
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog=TOPIC, description=TITLE)
-    parser.add_argument("--short", action="store_true", help="a tenth of everything")
+    parser.add_argument("--short", action="store_true", help="a tenth of the clients and messages")
     part, findings = 10 if parser.parse_args(argv).short else 1, Findings()
     with running_cluster({"dc1": RACKS, "dc2": {"r1": "oo"}}) as cluster:
         subscribers(cluster, 100 // part, 10_000 // part, findings)
     with running_cluster({"dc1": RACKS}) as cluster:
         consumers(cluster, 10_000 // part, findings)
         waiters(cluster, 1000 // part, findings)
-        scan(cluster, 1_000_000 // part, findings)
+        scan(cluster, 1_000_000 // part**2, findings)
     return findings.code

@@ -19,6 +19,7 @@ from tests.kit.one_node import SKIPPED
 
 TOPIC = "datastores"
 TITLE = "datastores of different versions that are full, read-only, killed and upgraded"
+SHORT = "--minutes 0.1 --rate 600"
 FOLDER = Path(__file__).parents[3] / ".venv" / "datastores"
 VERSIONS = ("redis-server=6.2.6", "redis-server=7.0.12", "redis-server=7.4.7", "redis-server=8.8.0")
 OTHER_KIND = "valkey-server=9.1.0"

@@ -17,6 +17,7 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "faults"
 TITLE = "no fault of the table loses or repeats an acknowledged write"
+SHORT = "--short empty-datastore clocks rocksdb-history datacenters memcached tls"
 
 
 class Row(NamedTuple):
@@ -24,7 +25,11 @@ class Row(NamedTuple):
     arguments: str
 
 
-SHORT_FORMS = {contract.main: "--seconds 15", full_load.main: "--times 1 --through all", chaos.main: "--minutes 0.3"}
+SHORT_FORMS = {
+    contract.main: "--seconds 3 --longest 1.5",
+    full_load.main: "--times 1 --through all --keys 2000",
+    chaos.main: "--minutes 0.02 --longest 2 --calm 1 --rate 600",
+}
 THREE = "--layout 1x3 --seconds 120"
 ROWS = {
     "outages": Row(contract.main, f"{THREE} --level DC_ONE --faults kill-node,pause-node,partition --longest 60"),
@@ -52,7 +57,7 @@ def main(argv: Sequence[str]) -> int:
     for name in options.rows or ROWS:
         script, arguments = ROWS[name]
         if options.short:
-            arguments = f"{arguments.replace('--longest 60', '')} {SHORT_FORMS[script]}"
+            arguments = f"{arguments} {SHORT_FORMS[script]}"
         code = script(arguments.split())
         findings.check(code in (0, SKIPPED), f"{name}{' is skipped' * (code == SKIPPED)}: {arguments}")
     return findings.code

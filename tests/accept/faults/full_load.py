@@ -30,7 +30,8 @@ from tests.kit.scenarios.full_load import (
 
 TOPIC = "full_load"
 TITLE = "one fault at a time under all writes that the nodes take"
-SHORT = "--short --through all --only none,kill-io,stop-node,cut"
+SHORT = "--short --through all --keys 2000 --only kill-io,cut"
+ALONE = True
 LAYOUTS = ("1x3", "2x2", "3x2")
 TIMES, SHORT_TIMES = 10, 1
 SHOWN = 6

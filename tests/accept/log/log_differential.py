@@ -18,6 +18,7 @@ from tests.kit.scenarios import differential, memcached_differential
 
 TOPIC = "log_differential"
 TITLE = "a cluster gives the replies of one server to random pipelines, and its replicas end equal"
+SHORT = "--commands 1000 --server memcached --server lmdb"
 
 
 def main(argv: Sequence[str]) -> int:

@@ -22,6 +22,8 @@ from tests.kit.workloads import Workloads
 
 TOPIC = "log_failover"
 TITLE = "clients at other nodes get no error when the leader ends"
+SHORT = "--times 1"
+ALONE = True
 LONGEST_PAUSE_S = {"kill-node": 1.0, "term-node": 0.1}
 KINDS = ("queues", "counters", "locks", "transactions")
 BEFORE_S, AFTER_S = 0.5, 0.7  # of load around a fault
@@ -66,7 +68,7 @@ def main(argv: Sequence[str]) -> int:
             findings.check(not problems, f"{fault}: {len(problems)} errors and violations in {sum(counts)} operations")
             for problem in problems[:5]:
                 print(problem)
-            findings.check(
+            findings.goal(
                 max(pauses_s) <= LONGEST_PAUSE_S[fault],
                 f"{fault}: the longest pause is {max(pauses_s):.3f} s, and the median of the rounds' longest is "
                 f"{sorted(pauses_s)[len(pauses_s) // 2]:.3f} s; at most {LONGEST_PAUSE_S[fault]} s",

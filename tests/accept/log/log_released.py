@@ -15,6 +15,7 @@ import argparse
 import contextlib
 import copy
 import functools
+import os
 import tarfile
 import time
 from collections.abc import Sequence
@@ -28,7 +29,6 @@ from tests.kit.releases import LAST_WITH_FANOUT, RELEASES, earlier_cluster
 
 TOPIC = "log"
 TITLE = "data directories of earlier releases open whole, and the cluster switches to the log"
-SHORT = ""
 SUFFIX = "-data.tar.gz"
 HOST = "127.0.90.{}"
 DATABASES = 16
@@ -97,14 +97,16 @@ def run(sample: Path, findings: Findings) -> None:
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="log_released", description=TITLE)
-    parser.add_argument("--samples", type=Path, metavar="DIRECTORY", help=f"holds the *{SUFFIX} files")
+    named = os.environ.get("DYNOMITE_MP_SAMPLES") or None
+    parser.add_argument("--samples", type=Path, default=named, metavar="DIRECTORY", help=f"holds the *{SUFFIX} files")
+    parser.add_argument("--short", action="store_true", help="only the first file")
     options, findings = parser.parse_args(list(argv)), Findings()
     if not options.samples:
-        print("give --samples")
+        print("give --samples, or set DYNOMITE_MP_SAMPLES")
         return SKIPPED
     samples = sorted(options.samples.glob(f"*{SUFFIX}"))
     if not samples:
         parser.error(f"{options.samples} has no *{SUFFIX} file")
-    for sample in samples:
+    for sample in samples[: 1 if options.short else None]:
         run(sample, findings)
     return findings.code

@@ -18,6 +18,7 @@ from tests.sim.log.runs import FAULTS, Plan, Run
 
 TOPIC = "log_seeds"
 TITLE = "simulated clusters with the replication log keep the contract, and every mutant is caught"
+SHORT = "--seeds 1"
 WITHOUT_CLOCK = tuple(name for name in FAULTS if name != "clock")
 SHORT_LOG = Limits(log_bytes=20_000, recent_bytes=5_000)
 SUSPENDED = Plan(faults=("suspend",), overlap=1)

@@ -20,6 +20,7 @@ from tests.kit.one_node import Findings
 TOPIC = "log_syncs"
 TITLE = "a full sync carries very large values without errors, and is nearly as fast as Redis' own"
 SHORT = "--keys 50000 --string-megabytes 20 --fields 100000 --writes 10000"
+ALONE = True
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 VALUE = b"v" * 100
 PARTS = ("large", "transaction", "speed")
@@ -81,9 +82,9 @@ def redis_s(count: int) -> float:
 def check_speed(findings: Findings, count: int) -> None:
     (_, small_bytes), (took_s, large_bytes), theirs_s = ours(count // 10), ours(count), redis_s(count)
     line = f"{count} keys: {took_s:.2f} s, and {theirs_s:.2f} s with Redis; {took_s / theirs_s:.2f} times, at most 1.5"
-    findings.check(took_s <= 1.5 * theirs_s, line)
+    findings.goal(took_s <= 1.5 * theirs_s, line)
     line = f"an io worker needs {large_bytes >> 20} MiB, and {small_bytes >> 20} MiB for a tenth of the keys"
-    findings.check(large_bytes <= 1.2 * small_bytes, line)
+    findings.goal(large_bytes <= 1.2 * small_bytes, line)
 
 
 def check_large(findings: Findings, megabytes: int, fields: int) -> None:

@@ -17,15 +17,15 @@ from tests.kit.scenarios.rolling_upgrade import MEMCACHED_SETTINGS, SETTINGS, up
 
 TOPIC = "log"
 TITLE = "a rolling upgrade from an earlier release loses no acknowledged write, and ends with the log"
-SHORT = "--layout 1x3 --store lmdb"
-ROUNDS = 300
+SHORT = "--layout 1x3 --store lmdb --release 6ef748fb --rounds 30"
 STORES = {"redis": SETTINGS, "memcached": MEMCACHED_SETTINGS, "lmdb": {"hash_tag": '"{}"', "datastore_engine": "lmdb"}}
 
 
-def run(release: str, store: str, layout: str, level: str, io_workers: int, findings: Findings) -> None:
+def run(release: str, store: str, layout: str, options: argparse.Namespace, findings: Findings) -> None:
+    level, io_workers = options.level, options.io_workers
     settings = {"read_consistency": level, "write_consistency": level, "io_workers": io_workers, **STORES[store]}
     with earlier_cluster(release, LAYOUTS[layout], **settings) as cluster:
-        ledger, problems = upgrade(cluster, install_current, ROUNDS, sends_every_write=store == "redis")
+        ledger, problems = upgrade(cluster, install_current, options.rounds, sends_every_write=store == "redis")
     findings.check(
         not problems,
         f"{release}, {store}, {layout}, {level}: {len(ledger.appended)} rounds, {len(ledger.errors)} errors,"
@@ -42,7 +42,8 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--store", choices=STORES, nargs="+", default=list(STORES))
     parser.add_argument("--level", type=str.upper, choices=LEVELS, default="DC_ONE")
     parser.add_argument("--io-workers", type=int, default=1)
+    parser.add_argument("--rounds", type=int, default=300, help="of the clients between two steps")
     options, findings = parser.parse_args(list(argv)), Findings()
     for release, store, layout in itertools.product(options.release, options.store, options.layout):
-        run(release, store, layout, options.level, options.io_workers, findings)
+        run(release, store, layout, options, findings)
     return findings.code

@@ -18,7 +18,8 @@ from tests.kit.scenarios import moves
 
 TOPIC = "moves"
 TITLE = "a cluster grows and shrinks under load without an error, and at most doubles its p99 latency"
-SHORT = "--keys 20000"
+SHORT = "--keys 5000"
+ALONE = True
 DEPTH, MEASURE_S = 8, 5.0
 BUSY_KEYS = 1000
 
@@ -91,7 +92,7 @@ def main(argv: Sequence[str]) -> int:
                 with paced(first, rate, errors) as moving:
                     took_s = moves.change(first, **changes, rate=options.rate)
                 first.call("del", *deleted)
-                findings.check(
+                findings.goal(
                     p99_ms(moving) <= 2 * p99_ms(at_rest),
                     f"{name}: {took_s:.1f} s at {rate:.0f} requests/s; p99 {p99_ms(moving):.1f} ms, and "
                     f"{p99_ms(at_rest):.1f} ms at rest; the longest wait is {1000 * moving[-1]:.0f} ms",

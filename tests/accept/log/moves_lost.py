@@ -14,7 +14,7 @@ from tests.kit.scenarios.lost_machine import SHAPES, STATES, VICTIMS, LostMachin
 
 TOPIC = "moves"
 TITLE = "`recover` ends a change that has lost a machine in any state, and no acknowledged quorum write is lost"
-SHORT = "--state switching --victim old-owner"
+SHORT = "--shape racks --state switching --victim old-owner"
 
 
 def outcome_of(shape: str, state: str, victim: str) -> tuple[bool, str]:

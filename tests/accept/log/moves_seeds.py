@@ -21,6 +21,7 @@ from tests.sim.log.move_runs import Run, plan_of
 
 TOPIC = "moves"
 TITLE = "a simulated change ends or is aborted, and keeps every write, whichever node fails in whichever state"
+SHORT = "--seeds 4"
 SHOWN = 3
 RUNS: dict[str, Callable[[int], Any]] = {
     "faults": lambda seed: Run(plan_of(seed), seed),

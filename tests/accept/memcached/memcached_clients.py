@@ -56,7 +56,7 @@ def slap(host: str, seconds: int, protocol: str) -> tuple[bool, str]:
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="memcached_clients", description=TITLE)
-    parser.add_argument("--short", action="store_true", help="50 rounds, and 3 s of memcaslap")
+    parser.add_argument("--short", action="store_true", help="10 rounds, and 1 s of memcaslap")
     add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
     install()
@@ -65,10 +65,10 @@ def main(argv: Sequence[str]) -> int:
         with running_cluster(LAYOUTS[size], data_store="memcache", **conf) as cluster:
             host = cluster.nodes[-1].host
             for name in (*IN_PYTHON, "pylibmc_binary", "npm", "memjs"):
-                is_good, line = run(name, host, 50 if options.short else 1000)
+                is_good, line = run(name, host, 10 if options.short else 1000)
                 findings.check(is_good, f"{layout}, {name}: {line}")
             for protocol in ("", "--binary"):
-                is_good, line = slap(host, 3 if options.short else 60, protocol)
+                is_good, line = slap(host, 1 if options.short else 60, protocol)
                 findings.check(is_good, f"{layout}, memcaslap {protocol}: {line}")
             findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     return findings.code

@@ -21,12 +21,12 @@ LAYOUTS = {"1": {"dc1": {"r1": "o"}}, "2x2": {"dc1": {"r1": "oo", "r2": "oo"}}}
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="memcached_dual", description=TITLE)
-    parser.add_argument("--short", action="store_true", help="2,000 commands")
+    parser.add_argument("--short", action="store_true", help="1,000 commands")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--io-workers", type=int, default=1)
     add_replication_option(parser)
     options, findings = parser.parse_args(argv), Findings()
-    count = 2000 if options.short else 50_000
+    count = 1000 if options.short else 50_000
     for replication, size in itertools.product(options.replication, LAYOUTS):
         name, conf = f"{replication}, {size}", {"replication": replication, "io_workers": options.io_workers}
         with running_cluster(LAYOUTS[size], data_store="memcache", **conf) as cluster:

@@ -134,16 +134,16 @@ def eviction(count: int) -> str:
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="memcached_log", description=TITLE)
-    parser.add_argument("--short", action="store_true", help="a full sync of 20,000 items instead of 200,000")
+    parser.add_argument("--short", action="store_true", help="a full sync of 5,000 items instead of 200,000")
     options, findings, cuts = parser.parse_args(argv), Findings(), Cuts()
     try:
         with cluster_with_stores(LAYOUTS["1x3"], replication="log") as (cluster, stores):
             findings.check(cuts.is_usable, partition(cluster, stores, cuts) if cuts.is_usable else "needs nftables")
-            findings.check(True, full_sync(cluster, stores, 20_000 if options.short else 200_000))
+            findings.check(True, full_sync(cluster, stores, 5000 if options.short else 200_000))
             findings.check(True, flush_without_majority(cluster, stores))
             findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     finally:
         cuts.remove()
     findings.check(True, migration())
-    findings.check(True, eviction(30_000))
+    findings.check(True, eviction(15_000 if options.short else 30_000))
     return findings.code

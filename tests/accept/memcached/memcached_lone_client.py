@@ -15,6 +15,7 @@ from tests.kit.releases import LAST_WITH_FANOUT, earlier_cluster
 
 TOPIC = "memcached"
 TITLE = "a lone client's writes cost no more CPU than with release 0.2.0"
+ALONE = True
 CONF = {"data_store": "memcache", "peer_silence_ms": 5000}
 WRITES = {
     "set": (b"set key:%d 0 600 32\r\n" + b"v" * 32, b"STORED"),
@@ -51,5 +52,5 @@ def main(argv: Sequence[str]) -> int:
         now = cpu_us(cluster, count)
     for name in WRITES:
         line = f"{name}: {now[name]:.0f} µs, {now[name] / before[name]:.1f} times the {before[name]:.0f} µs of 0.2.0"
-        findings.check(now[name] <= before[name], line)
+        findings.goal(now[name] <= before[name], line)
     return findings.code

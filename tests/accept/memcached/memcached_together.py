@@ -27,6 +27,7 @@ from tests.kit.scenarios.memcached_commands import add_replication_option
 
 TOPIC = "memcached"
 TITLE = "counts, locks and races through all nodes at once"
+SHORT = "--short --layout 2x2x1"
 LAYOUTS = {
     "3x2": {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}},
     "2x1x2": {"dc1": {"r1": "oo"}, "dc2": {"r1": "oo"}},

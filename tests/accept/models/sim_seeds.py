@@ -14,7 +14,7 @@ from tests.sim.mutants import MUTANTS
 
 TOPIC = "sim"
 TITLE = "simulated gossip: 1,000 seeds are clean, views converge, every mutant is caught"
-SHORT = "--seeds 10 --large 1"
+SHORT = "--seeds 1 --large 0"
 MUTANT_SEEDS = 200
 
 

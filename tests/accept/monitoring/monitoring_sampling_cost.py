@@ -13,11 +13,10 @@ from pathlib import Path
 
 from tests.kit.cluster import running_cluster
 from tests.kit.nodes import CLIENT_PORT, Node
-from tests.kit.one_node import SKIPPED, Findings
+from tests.kit.one_node import SKIPPED, Findings, options
 
 TOPIC = "monitoring"
 TITLE = "finding hot keys costs less than 2 % of an io worker's CPU time"
-SHORT = ""
 MOST_PERCENT = 2.0
 REQUESTS_BY_PIPELINE = {1: 200_000, 16: 4_000_000}
 SHARE = re.compile(r"^\s*([\d.]+)%.*_(prepare_sample|count_for_sample|time_command)\b", re.MULTILINE)
@@ -37,10 +36,10 @@ def main(argv: Sequence[str]) -> int:
     if not (shutil.which("perf") and shutil.which("redis-benchmark")):
         print("this needs perf and redis-benchmark")
         return SKIPPED
-    findings = Findings()
+    findings, part = Findings(), 4 if options(argv, TITLE).short else 1
     with running_cluster({"dc1": {"r1": "o"}}) as cluster:
         for pipeline, requests in REQUESTS_BY_PIPELINE.items():
-            found = shares(cluster.nodes[0], pipeline, requests)
+            found = shares(cluster.nodes[0], pipeline, requests // part)
             timing = found.pop("time_command", 0.0)
             findings.check(
                 0 < sum(found.values()) < MOST_PERCENT,

@@ -15,6 +15,7 @@ from tests.kit.one_node import SKIPPED, Findings, options
 
 TOPIC = "node"
 TITLE = "CPU per request and latency against C Dynomite, nutcracker and the datastore"
+ALONE = True
 
 
 def main(argv: Sequence[str]) -> int:
@@ -24,7 +25,7 @@ def main(argv: Sequence[str]) -> int:
     for row in found["goals"]:
         goal = Goal(row["figure"], tuple(row["loads"]), row["against"], row["at_most"], row["hoped"])
         if row["met"] is not None:
-            findings.check(row["met"], Verdict(goal, row["load"], row["ratio"], row["met"]).line())
+            findings.goal(row["met"], Verdict(goal, row["load"], row["ratio"], row["met"]).line())
     for name, why in found["missing"].items():
         print(f"not measured: {name}: {why}")
     return findings.code or (SKIPPED if found["missing"] else 0)

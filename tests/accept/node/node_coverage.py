@@ -15,6 +15,7 @@ from tests.kit.one_node import Findings, options
 TOPIC = "node"
 TITLE = "line coverage of the pure Python modules >= 95 %"
 WANTED_PERCENT = 95
+ALL_TESTS = ["-n", "4", "tests/unit", "tests/property", "tests/e2e"]
 COVERAGE_CONF = """\
 [run]
 source = dynomite_mp
@@ -35,7 +36,7 @@ def main(argv: Sequence[str]) -> int:
     short = options(argv, TITLE).short
     findings = Findings()
     with tempfile.TemporaryDirectory(prefix="dmp-coverage-") as name:
-        folders = ["tests/unit/config"] if short else ["tests/unit", "tests/property", "tests/e2e"]
+        folders = ["tests/unit/config/test_reading.py"] if short else ALL_TESTS
         percent, table = coverage(Path(name), folders)
     print(table)
     findings.check(percent >= WANTED_PERCENT or short, f"line coverage {percent:.1f} %, wanted >= {WANTED_PERCENT} %")
@@ -48,7 +49,7 @@ def coverage(directory: Path, tests: Sequence[str]) -> tuple[float, str]:
     conf.write_text(COVERAGE_CONF.format(data=directory / "data"))
     environ = {**os.environ, "COVERAGE_PROCESS_START": str(conf), "PYTHONPATH": str(REPO)}
     module = [sys.executable, "-m", "coverage"]
-    pytest = ["run", f"--rcfile={conf}", "-m", "pytest", "-q", "-n", "4", "-p", "no:cacheprovider", *tests]
+    pytest = ["run", f"--rcfile={conf}", "-m", "pytest", "-q", "-p", "no:cacheprovider", *tests]
     done = subprocess.run([*module, *pytest], cwd=REPO, env=environ, capture_output=True, text=True, check=False)
     print("\n".join(done.stdout.splitlines()[-8:]))
     subprocess.run([*module, "combine", f"--rcfile={conf}"], cwd=REPO, env=environ, capture_output=True, check=False)

@@ -2,6 +2,7 @@
 
 The machine should have neither redis-server nor valkey-server; where it has one and we are root, the first part runs in
 a mount namespace that hides it. The second part is `make test` from a clean clone and takes as long as that takes.
+The short form leaves the second part out, and reuses this tree's compiled modules.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def main(argv: Sequence[str]) -> int:
     with tempfile.TemporaryDirectory(prefix="dmp-fresh-") as name:
         place = Path(name)
         (place / "home").mkdir()
-        first = clone(place / "first")
+        first = (built_copy if short else clone)(place / "first")
         with running(first, place / "home", hide_stores=True) as seconds:
             findings.check(True, f"make run from nothing: a node answers after {seconds:.0f} s")
             findings.check(
@@ -64,6 +65,16 @@ def main(argv: Sequence[str]) -> int:
 def clone(directory: Path) -> Path:
     """A clone of what is committed here."""
     subprocess.run(["git", "clone", "--quiet", str(REPO), str(directory)], check=True)
+    return directory
+
+
+def built_copy(directory: Path) -> Path:
+    """Copy this tree with its compiled modules, but without its virtual environment."""
+    left_out = shutil.ignore_patterns(".venv", ".git", ".*_cache", "__pycache__", "tests", "build")
+    shutil.copytree(REPO, directory, symlinks=True, ignore=left_out)
+    (stamp := directory / "build" / ".built").parent.mkdir()
+    stamp.touch()
+    os.utime(stamp, (time.time() + BUILD_LIMIT_S,) * 2)  # newer than the environment that make will create
     return directory
 
 

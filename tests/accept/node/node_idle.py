@@ -15,6 +15,7 @@ from tests.kit.one_node import MB, Findings, options, own_pids, pss_mb, running_
 
 TOPIC = "node"
 TITLE = "an idle node: PSS <= 70 MB, CPU <= 1 %; 8 nodes started together accept within 3 s"
+ALONE = True
 PSS_LIMIT_MB = 70
 CPU_LIMIT = 0.01
 START_LIMIT_S = 3.0
@@ -27,7 +28,7 @@ def main(argv: Sequence[str]) -> int:
     idle_node(findings, 3.0 if short else 20.0)
     times = [start_together(NODES) for _ in range(1 if short else 3)]
     shown = ", ".join(f"{seconds:.2f} s" for seconds in times)
-    findings.check(
+    findings.goal(
         min(times) <= START_LIMIT_S, f"{NODES} nodes started together, all accept and answer PING after {shown}"
     )
     return findings.code
@@ -43,8 +44,8 @@ def idle_node(findings: Findings, seconds: float) -> None:
         share = (process_tree.cpu_ns(pids) - before) / 1e9 / (time.monotonic() - started)
         names = {pid: name for name, pid in worker_pids(node).items()}
         parts = ", ".join(f"{names.get(pid, pid)} {process_tree.pss_bytes([pid]) / MB:.1f}" for pid in pids)
-        findings.check(pss_mb(node) <= PSS_LIMIT_MB, f"PSS {pss_mb(node):.1f} MB ({parts}), wanted <= {PSS_LIMIT_MB}")
-        findings.check(
+        findings.goal(pss_mb(node) <= PSS_LIMIT_MB, f"PSS {pss_mb(node):.1f} MB ({parts}), wanted <= {PSS_LIMIT_MB}")
+        findings.goal(
             share <= CPU_LIMIT, f"CPU {share:.2%} of one core over {seconds:.0f} s, wanted <= {CPU_LIMIT:.0%}"
         )
 

@@ -23,7 +23,7 @@ def main(argv: Sequence[str]) -> int:
             watch.begin()
             plan = LoadPlan(
                 (target(node),),
-                4.0 if short else 60.0,
+                1.5 if short else 60.0,
                 40 if short else 200,
                 flood_depth=10_000 if short else 100_000,
             )

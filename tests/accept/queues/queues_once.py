@@ -12,7 +12,7 @@ Each line runs with pipelines of 50 (`list/50`) and with one call at a time (`li
 each job came out once, no answer was an error, and two seconds after the last answer all datastores held the same. A
 lock holds when no two clients ever had it, an id when nobody else was given it and none was left out.
 
-All of it takes half an hour on two cores, mostly for what is not pipelined; `--short` less than a minute.
+All of it takes half an hour on two cores, mostly for what is not pipelined; `--short` some seconds.
 
     make accept TOPIC=queues_once ARGS="--only list/1,lists --jobs 100000"
 """
@@ -31,7 +31,7 @@ from tests.kit.one_node import Findings
 TOPIC = "queues"
 TITLE = "what clients of all nodes do together at full speed is exact"
 JOBS = 1_000_000
-SHORT_DIVISOR = 50  # times fewer jobs
+SHORT_DIVISOR = 500  # times fewer jobs
 SHORT_ALONE = 10  # times fewer again where nothing is pipelined
 PUSH_S = 600.0
 SETTLE_S = 2.0

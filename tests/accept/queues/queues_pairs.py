@@ -38,6 +38,7 @@ from tests.kit.scenarios.write_pairs import (
 
 TOPIC = "queues"
 TITLE = "every pair of write commands on the same keys, through all nodes at once"
+SHORT = "--seconds 4 --layout 2x2 --only lpush"
 SECONDS, SHORT_SECONDS = 180.0, 40.0  # in 25 s some pairs do not come about
 CODES = ("WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP")  # errors whose first word says it
 

@@ -34,7 +34,7 @@ from tests.kit.one_node import SKIPPED, Findings
 
 TOPIC = "sentinel"
 TITLE = "Sentinel clients go on within 2 s plus their timeouts, and lose no write"
-SHORT = "--systems dynomite-mp --only redis_py ioredis redis_rb dyno_celery --seconds 4"
+SHORT = "--systems dynomite-mp --only redis_py ioredis redis_rb dyno_celery --seconds 4 --faults kill"
 FOLDER, SOURCES = REPO / ".venv" / "sentinel", Path(__file__).parent / "programs"
 FAULTS = ("kill", "pause", "partition")
 TIMEOUT_S, GAP_S, FAILOVER_S, SETTLE_S = 0.5, 0.1, 2.0, 10.0

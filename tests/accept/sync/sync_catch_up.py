@@ -30,6 +30,8 @@ from tests.kit.scenarios.full_load import CASES, all_differing, empty, has_caugh
 
 TOPIC = "sync"
 TITLE = "what a node missed in ten and sixty seconds of full load"
+SHORT = "--short --only stop-node"
+ALONE = True
 WAYS = ("stop-node", "cut", "restart")
 OLD_S = 0.5
 WATCHED = 200  # keys
@@ -115,7 +117,7 @@ def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Find
     print(f"{way}, {seconds:g} s: {tally.acknowledged} writes, {tally.rate:.0f}/s")
     for text, count in tally.errors.most_common(3):
         print(f"      {count} x {text}")
-    findings.check(took_s <= seconds, f"it has caught up after {took_s:.1f} s")
+    findings.goal(took_s <= seconds, f"it has caught up after {took_s:.1f} s")
     findings.check(reads.count > 0 and reads.old == 0, f"{reads.old} of {reads.count} reads through it are old")
     findings.check(reads.most_mb <= MEMORY_MB, f"its processes have {reads.most_mb:.0f} MB at most")
     with contextlib.suppress(AssertionError):

@@ -32,6 +32,8 @@ from tests.kit.one_node import Findings, pss_mb
 
 TOPIC = "sync"
 TITLE = "millions of keys into an empty datastore"
+SHORT = "--short --layout same"
+ALONE = True
 LAYOUTS = {
     "same": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}},
     "spread": {"dc1": {"r1": "o", "r2": "oo", "r3": "oo"}},
@@ -193,10 +195,10 @@ def measure(cluster: Cluster, keys: int, findings: Findings) -> None:
     print(f"{keys} keys: REPLICAOF alone {alone_s:.1f} s; {before_mb:.0f} MB before, {most_mb:.0f} MB at most")
     findings.check(count == keys, f"{count} of {keys} keys are there")
     text = f"{took_s:.1f} s, {took_s / alone_s:.1f} times as long as REPLICAOF, {keys / took_s:.0f} keys a second"
-    findings.check(took_s <= keys / KEYS_PER_S, text)
+    findings.goal(took_s <= keys / KEYS_PER_S, text)
 
 
-def measure_others(cluster: Cluster, findings: Findings, rounds: int) -> None:
+def measure_others(cluster: Cluster, findings: Findings, rounds: int, calm_s: float) -> None:
     """A client of the last rack: the first one is filled, from the one between them. On a machine that others share,
     the slowest hundredth takes up to three times as long in one calm window as in the next: so medians are compared,
     of calm and busy windows in turn."""
@@ -205,7 +207,7 @@ def measure_others(cluster: Cluster, findings: Findings, rounds: int) -> None:
     calm_ms, busy_ms = [], []
     for _ in range(rounds):
         with busy_processor(), Client(elsewhere[0]) as calm:
-            time.sleep(CALM_S)
+            time.sleep(calm_s)
         calm_ms.append(calm.p99_ms())
         with Client(elsewhere[0]) as busy:
             lose_and_fill(cluster.nodes[0])
@@ -213,7 +215,7 @@ def measure_others(cluster: Cluster, findings: Findings, rounds: int) -> None:
     before, beside = statistics.median(calm_ms), statistics.median(busy_ms)
     spans = " and ".join(f"{min(found):.2f} to {max(found):.2f}" for found in (calm_ms, busy_ms))
     text = f"p99 of another client {beside:.2f} ms, {beside / before:.1f} times that of before (windows {spans} ms)"
-    findings.check(beside <= CALLS * before, text)
+    findings.goal(beside <= CALLS * before, text)
 
 
 def main(argv: Sequence[str]) -> int:
@@ -227,5 +229,5 @@ def main(argv: Sequence[str]) -> int:
         with running_cluster(LAYOUTS[layout], datastore_persistence="none") as cluster:
             for keys in [100_000] if options.short else sorted(map(int, options.keys.split(","))):
                 measure(cluster, keys, findings)
-            measure_others(cluster, findings, 1 if options.short else ROUNDS)
+            measure_others(cluster, findings, *((1, 2.0) if options.short else (ROUNDS, CALM_S)))
     return findings.code

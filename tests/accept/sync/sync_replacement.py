@@ -18,8 +18,9 @@ from tests.kit.nodes import Node, Nodes, seed_line, wait_for
 
 TOPIC = "sync"
 TITLE = "an empty replacement node with a million keys under writes; killed during its full sync"
-SHORT = "--keys 200000"
+SHORT = "--keys 20000"
 LOG_BYTES = 1 << 20  # a new node replays the log if that still has its first entry
+PADDING_MIB = 20  # fills two files of the log, however few the keys are
 
 
 def replacement(nodes: Sequence[Node], spares: Nodes) -> Node:
@@ -57,11 +58,14 @@ def replace(nodes: Sequence[Node], third: Node, keys: int, *, is_killed: bool) -
 
 def main(argv: Sequence[str] = ()) -> int:
     parser = argparse.ArgumentParser(prog=__name__, description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000, help="enough to fill two files of the log")
+    parser.add_argument("--keys", type=int, default=1_000_000)
     keys: int = parser.parse_args(argv).keys
     good = []
     with racks_and_spares(enable_gossip=True, hint_log_bytes_max=LOG_BYTES) as (nodes, spares):
         fill(nodes[0], keys)
+        with nodes[0].connect(60) as client:
+            for _ in range(PADDING_MIB):
+                assert client.call("SET", "padding", bytes(1 << 20)) == b"OK" and client.call("DEL", "padding") == 1
         wait_alike(nodes[0], nodes[2], 120)
         for is_killed in (False, True):
             nodes[2] = replacement(nodes, spares)
