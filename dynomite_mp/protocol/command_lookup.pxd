@@ -162,6 +162,6 @@ cdef inline bint arity_fits(const CommandRow* row, int64_t argc) noexcept nogil:
     return argc >= -row.arity
 
 
-cdef inline bint is_of_unit(const CommandRow* row) noexcept nogil:
+cdef inline bint is_of_batch(const CommandRow* row) noexcept nogil:
     # Whether the row carries the writes of a transaction or script to the followers.
     return row.is_planned and row.conflict == CONFLICT_ORDERED

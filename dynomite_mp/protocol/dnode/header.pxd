@@ -105,7 +105,7 @@ cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
     EXTENSION_LEADER = 2          # request: you are the key's leader; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
-    EXTENSION_LACKED = 4        # leader's reply: racks missed the effect and may not know; stamp has a bit per rack
+    EXTENSION_MISSED = 4        # leader's reply: racks missed the effect and may not know; stamp has a bit per rack
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
     EXTENSION_FIRST = 8         # request: the key's first effect since another node was its leader; `contained` is
     #                             the newest write that this leader had before

@@ -24,8 +24,8 @@ from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk
 from dynomite_mp.protocol.redis.resp cimport next_request, request_refusal, walk_args, walk_key, walk_keys, walk_next
 from dynomite_mp.protocol.verdicts cimport EFFECT_FAILED, EFFECT_SAME, EFFECT_WRITTEN, EXPIRY_ABSOLUTE
 
-cdef unsigned int UNIT_MSET = command_lookup(b"mset", 4)
-cdef unsigned int UNIT_PFADD = command_lookup(b"pfadd", 5)
+cdef unsigned int ROW_MSET = command_lookup(b"mset", 4)
+cdef unsigned int ROW_PFADD = command_lookup(b"pfadd", 5)
 
 
 cdef list keys_within(bytes asked, RequestScan* s, const CommandRow* row):
@@ -129,7 +129,7 @@ cdef int add_write(done, int database, bytes asked, bytes reply, int64_t now_ms,
         asked = with_absolute_expiry(asked, &s, row, now_ms, &room.buf)
         row = framed_row(asked, len(asked), &s)
     buf_clear(&room.buf)
-    if row.routing != ROUTING_NORMAL or row.effect == EFFECT_KEYS or row.id == UNIT_MSET or row.id == UNIT_PFADD:
+    if row.routing != ROUTING_NORMAL or row.effect == EFFECT_KEYS or row.id == ROW_MSET or row.id == ROW_PFADD:
         done.is_plain = False                       # sent unchanged: equal inputs give equal results
     else:
         made = effect_within(row, asked, &s, reply, &room.buf)
