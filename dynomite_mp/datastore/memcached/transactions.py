@@ -28,6 +28,7 @@ from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache.items import item_in, line_of
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 ITEMS_PER_SHARD: Final = 2
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
@@ -53,6 +54,10 @@ class BinaryStores(Exchange):
     @classmethod
     def of(cls, texts: Sequence[bytes]) -> "BinaryStores":
         return cls(request(*texts), len(texts))
+
+    @property
+    def texts(self) -> list[bytes]:
+        return words_in(self.payload)
 
 
 class Transactions:

@@ -15,7 +15,6 @@ from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.datastore.interface import Exchange
 from dynomite_mp.datastore.memcached.keyspace import KeyPage
 from dynomite_mp.datastore.memcached.transactions import BinaryStores
-from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.binary_link import BinaryLink
 from dynomite_mp.workers.io.log.key_listings import KeyListings
@@ -71,7 +70,7 @@ class StoreLink:
             page = self._listings.page(int(exchange.payload))
             self._page = self._loop.call_later(0 if len(page) > 1 else LISTING_S, self._give_replies, page)
         elif type(exchange) is BinaryStores:
-            self._binary.send(words_in(exchange.payload), self._give_replies, self.conn.close)
+            self._binary.send(exchange.texts, self._give_replies, self.conn.close)
         else:
             self.conn.exchange(*exchange)
 
