@@ -11,14 +11,15 @@ from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOU
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.batch import Batch
-from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import Merge
+from dynomite_mp.replication.log.environment import COMMANDS_PER_MS, Environment
+from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
 from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
+SMALL_STEP: Final = 16  # entries or keys; reading so few delays no heartbeat
 MERGES_KEPT: Final = 8  # each has an open file, and each page of prior keys is a merge of its own
 
 
@@ -70,9 +71,12 @@ class Merges:
 
     def read_some(self, request: Request) -> bool:
         """Read a few more of the entries that the request is compared with. Return whether none is left."""
-        source = self._source_of(request)
+        source, keys = self._source_of(request), _keys_of(request)
+        unread = self._copy.log.last - source.merge.scan.seq
+        if max(unread, len(keys)) > SMALL_STEP:  # a successor would have to read everything again
+            self._env.announce_silence(LOADED_AT_ONCE / COMMANDS_PER_MS)
         if (flush := self.flush_in(request)) is None:
-            is_read = source.merge.read_some(keys := _keys_of(request))
+            is_read = source.merge.read_some(keys)
             if is_read and self._copy.expired_ms:
                 source.meets_expiry |= source.merge.has_written_expiring(keys)
             return is_read and self.may_take(request)
@@ -80,7 +84,7 @@ class Merges:
             timestamp = min(flush[TIMESTAMP], self._env.wall_us())
             source.flush_number = request.number
             source.flush = LaterKeys(self._env, self._copy, timestamp, request.since)
-        return source.merge.read_some(_keys_of(request)) & source.flush.read_some()
+        return source.merge.read_some(keys) & source.flush.read_some()
 
     def add_own_flush(self, batch: Batch, work: Work, origin: int, request: Request, source: int, clock: int) -> None:
         """Store a flush among the origins, where other datacenters and a hand-over find it without the log.

@@ -9,6 +9,7 @@ from dynomite_mp.protocol.log.messages import AT_MAJORITY, Contents
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.replication.log import local_copy
 from dynomite_mp.replication.log.batches import Batches
+from dynomite_mp.replication.log.history import Merge
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Error
 from tests.sim.log import world as simulator
@@ -380,3 +381,22 @@ def test_a_leader_whose_links_break_at_every_entry_is_not_elected_again_and_agai
     world.resetting.clear()
     settle(world)
     assert differences(world) == []
+
+
+def test_a_leader_stays_while_it_reads_its_log_for_a_merge_slowly(world, monkeypatch):
+    def read_slowly(merge, keys):
+        if merge.scan.seq == merge.scan.since:
+            world.at(800_000, FAULTS["pause"](world, leader))
+        return read_some(merge, keys)
+
+    (leader, _, minority), read_some = leader_first(world), Merge.read_some
+    heal = partition(world, [minority.member])
+    world.run(2)
+    for machine in [minority] + [leader] * 30:
+        ask(machine, "INCR", "n")
+    monkeypatch.setattr(Merge, "read_some", read_slowly)
+    elections = world.counts["log_elections"]
+    heal()
+    world.run(3)
+    settle(world)
+    assert (stored(minority, "n"), world.counts["log_elections"]) == (b"31", elections)
