@@ -37,12 +37,12 @@ def replace(nodes: Sequence[Node], third: Node, keys: int, *, is_killed: bool) -
     with Watch(first, (first, second, third), keys) as watch:
         begun = time.monotonic()
         third.start(wait=False)
-        third.logged("full sync from", 60)
+        third.logged("a full sync begins", 60)
         if is_killed:
             signal_all(third.processes(), signal.SIGKILL)
             third.wait()
             third.start(wait=False)
-        third.logged("the full sync is complete", 600)
+        third.logged("the sync is complete", 600)
         wait_for(lambda: is_normal(third), 120, "the node to be NORMAL")
         took_s = time.monotonic() - begun
     left = wait_alike(first, third)

@@ -60,7 +60,7 @@ def run(cluster: Cluster, engines: Engines, kills: int, rate_per_s: float, pause
         wait_for(lambda: not books.problems(cluster.nodes), 30, poll_s=0.2)
     problems = books.problems(cluster.nodes) + load.result.wrong
     is_same = identities == [identity_of(node) for node in cluster.nodes]
-    syncs = sum(node.log().count("full sync from") for node in cluster.nodes)
+    syncs = sum(node.log().count("a full sync begins") for node in cluster.nodes)
     line = f"{kills} kills, {load.result.acknowledged} acknowledged, {len(problems)} missing or doubled, "
     line += f"{len(load.result.errors)} errors, identities {'kept' if is_same else 'CHANGED'}, {syncs} full syncs"
     return is_same and not (problems or syncs), "\n    ".join([line, *map(str, problems[:5])])
