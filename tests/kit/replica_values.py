@@ -65,8 +65,8 @@ class Difference:
 def differing(
     nodes: Sequence[Node], prefix: bytes, among: Collection[bytes] | None = None, whole_most: int | None = None
 ) -> dict[bytes, Difference]:
-    """Every key with this prefix that differs; with `among`, only these are looked at. Of those whose DUMP differs
-    `whole_most` are read whole, as members may have another order, and the others taken for different."""
+    """Every key with this prefix that differs; with `among`, only these are looked at. Keys whose DUMP differs are read
+    whole, as members may have another order. After `whole_most` differences, the rest are taken for different."""
     stores = [node.store() for node in nodes]
     try:
         if among is None:
@@ -79,10 +79,10 @@ def differing(
                 continue
             held = [outlines(store, part) for store in stores]
             suspects += [key for key, *outline in zip(part, *held, strict=True) if not all_same(outline)]
-        found = {}
-        if whole_most is not None:
-            found = dict.fromkeys(suspects[whole_most:], Difference("not read", {}))
-        for key in suspects[:whole_most]:
+        found: dict[bytes, Difference] = {}
+        for at, key in enumerate(suspects):
+            if len(found) == whole_most:
+                return found | dict.fromkeys(suspects[at:], Difference("not read", {}))
             difference = compared({node.host: whole(store, key) for node, store in zip(nodes, stores, strict=True)})
             if difference is not None:
                 found[key] = difference

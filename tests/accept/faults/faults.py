@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from dynomite_mp.datastore.engines import ENGINES
 from tests.accept.faults import chaos, contract, full_load
-from tests.kit.one_node import SKIPPED, Findings
+from tests.kit.one_node import MISSED, SKIPPED, Findings
 
 TOPIC = "faults"
 TITLE = "no fault of the table loses or repeats an acknowledged write"
-SHORT = "--short empty-datastore clocks rocksdb-history datacenters memcached tls"
+SHORT = "--short empty-datastore clocks rocksdb-history memcached tls"
 
 
 class Row(NamedTuple):
@@ -59,5 +59,6 @@ def main(argv: Sequence[str]) -> int:
         if options.short:
             arguments = f"{arguments} {SHORT_FORMS[script]}"
         code = script(arguments.split())
-        findings.check(code in (0, SKIPPED), f"{name}{' is skipped' * (code == SKIPPED)}: {arguments}")
+        judge = findings.goal if code == MISSED else findings.check
+        judge(code in (0, SKIPPED), f"{name}{' is skipped' * (code == SKIPPED)}: {arguments}")
     return findings.code

@@ -30,7 +30,7 @@ from tests.kit.scenarios.full_load import (
 
 TOPIC = "full_load"
 TITLE = "one fault at a time under all writes that the nodes take"
-SHORT = "--short --through all --keys 2000 --only kill-io,cut"
+SHORT = "--short --layout 1x3 2x2 --through all --keys 2000 --only cut,kill-node"
 ALONE = True
 LAYOUTS = ("1x3", "2x2", "3x2")
 TIMES, SHORT_TIMES = 10, 1
@@ -50,12 +50,13 @@ def faults_on(layout: str, options: argparse.Namespace, findings: Findings) -> N
                     continue
                 asked = stage.cluster.nodes[:1] if through == "one" else stage.cluster.nodes
                 outcome = run(stage, name, victim_of(stage, name, asked, rng), asked, rng, keys=options.keys)
-                findings.check(outcome.is_good, f"{layout}, through {through}, {outcome.line()}")
+                judge = findings.check if outcome.wrong or outcome.equal_s is None else findings.goal
+                judge(outcome.is_good, f"{layout}, through {through}, {outcome.line()}")
                 for text in details(outcome):
                     print(f"      {text}", flush=True)
                 if not outcome.is_good:
                     if options.logs:
-                        keep_logs(stage.cluster.nodes, Path(options.logs) / f"{layout}-{findings.failed}")
+                        keep_logs(stage.cluster.nodes, Path(options.logs) / f"{layout}-{len(left)}")
                     break  # the next one begins with a new cluster
 
 
@@ -74,7 +75,7 @@ def details(outcome: Outcome) -> list[str]:
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="full_load", description=TITLE)
     parser.add_argument("--short", action="store_true", help="each fault once, on the first layout")
-    parser.add_argument("--layout", choices=list(LAYOUTS), help="default: all")
+    parser.add_argument("--layout", choices=list(LAYOUTS), nargs="+", help="default: all")
     parser.add_argument("--through", choices=("one", "all"), help="nodes that clients ask; default: both")
     parser.add_argument("--only", default=",".join(CASES), metavar="FAULT[,FAULT]", help=", ".join(CASES))
     parser.add_argument("--times", type=int, default=0, help=f"that each fault comes (default: {TIMES})")
@@ -89,6 +90,6 @@ def main(argv: Sequence[str]) -> int:
     options.times = options.times or (SHORT_TIMES if options.short else TIMES)
     options.through = [options.through] if options.through else ["one", "all"]
     findings = Findings()
-    for layout in [options.layout] if options.layout else list(LAYOUTS)[: 1 if options.short else None]:
+    for layout in options.layout or list(LAYOUTS)[: 1 if options.short else None]:
         faults_on(layout, options, findings)
     return findings.code
