@@ -15,4 +15,4 @@ cdef class Applier:
     cdef Transactions _transactions
     cdef object _rights
     cdef Py_ssize_t _unfinished, _unfinished_bytes
-    cdef dict _refused
+    cdef dict _refused, _is_missing

@@ -8,6 +8,9 @@ A follower is an ordinary Redis, which expires and evicts keys on its own. So it
     a write has an expected reply            if the reply differs or is an error, the key is dirty
     a flush or a swap has taken effect       if the datastore refuses it, ALL_KEYS is dirty, and a full sync follows
     the datastore takes the transaction      if a large one has ended its connection twice, all its keys are dirty
+
+A missing key counts as expired until it is reloaded. Later writes still run, because they may move values to other
+keys. Whatever they leave of that key is removed, unless they replace it whole. Writes of other dirty keys are skipped.
 """
 
 import re
@@ -20,7 +23,7 @@ from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
 from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewrites
 from dynomite_mp.datastore.redis.key_conflicts import by_key
-from dynomite_mp.datastore.redis.renames import copies_key
+from dynomite_mp.datastore.redis.merge import name_of
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import HEADS, TOO_LONG, Full, Rejected, Transactions, trouble
@@ -45,6 +48,7 @@ from dynomite_mp.protocol.redis.script_rights import HEAD, Rights, opened
 QUERY_BYTES_LEAST: Final = 256 << 10  # with its overhead, it fits the lowest client-query-buffer-limit
 ARGUMENTS_MOST: Final = 7900  # of a call in a script
 TRIES, RETRY_EVERY = 2, 5  # the limit may have been raised meanwhile
+EARLIER: Final = -1  # in place of the sequence number of a key that was dirty before
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 
 
@@ -53,6 +57,7 @@ class Applier:
         self._transactions = transactions
         self._rights = rights
         self._refused: dict[bytes, int] = {}  # the dirty keys that no expiry explains, from which entry on
+        self._is_missing: dict[bytes, bool] = {}  # the keys that an unexpected reply has made dirty
         self._unfinished = self._unfinished_bytes = 0  # large transactions since the last that has ended
 
     def write(self, steps: Sequence[Step], record: bytes) -> Job[Strings]:
@@ -81,6 +86,9 @@ class Applier:
             add_entry(writes, entry, checks_all)
             seqs += [entry.seq] * (len(writes) - len(seqs))
         rejected: dict[bytes, int] = {}
+        doubted = self._take_doubted(writes, dirty, is_partial) if self._is_missing else None
+        if doubted:
+            dirty = set(dirty).difference(doubted)
         is_large = writes.size_bytes > QUERY_BYTES_LEAST
         if is_large and self._would_end_connection(writes.size_bytes):
             rejected = {key: entries[0].seq for write in writes for key in write[KEYS] or (ALL_KEYS,)}
@@ -106,8 +114,8 @@ class Applier:
             self._unfinished = 0
         if writes.has_keyless:
             self._transactions.note_flushes(writes)
-        if not are_expected(writes, replies):
-            failed = _note_failures(applied, writes, seqs, replies)
+        if doubted or not are_expected(writes, replies):
+            failed = self._note_failures(applied, writes, seqs, replies, doubted or {})
             applied.is_torn |= max(map(len, _written_with(failed, entries)), default=0) > 1
             rejected |= failed
         if rejected or self._refused:
@@ -115,6 +123,33 @@ class Applier:
             for keys in _written_with(self._refused, entries):  # even if all are skipped, a reload may end halfway
                 applied.is_torn |= len(set(keys)) > 1
         return applied
+
+    def _take_doubted(self, writes: Writes, dirty: Collection[bytes], is_partial: bool) -> dict[bytes, bool]:
+        """Return the dirty keys whose writes are to run. A reload passes here too, which ends the doubt."""
+        known = self._is_missing
+        if is_partial or writes.has_keyless or self._refused:
+            known.clear()
+        found = {key: known.pop(key) for write in writes for key in write[KEYS] if key in known}
+        return {key: is_missing for key, is_missing in found.items() if key in dirty}
+
+    def _note_failures(
+        self, applied: Applied, writes: Writes, seqs: list[int], replies: Strings, doubted: dict[bytes, bool]
+    ) -> dict[bytes, int]:
+        """Return the keys with an error that no earlier difference explains."""
+        failed, refused = Applied(), dict[bytes, int]()
+        failed.dirty, failed.partial = dict.fromkeys(doubted, EARLIER), [key for key in doubted if doubted[key]]
+        for write, seq, reply in zip(writes, seqs, replies, strict=True):
+            if is_error(reply) and write[KIND] != EXPECT and failed.dirty.keys().isdisjoint(write[KEYS]):
+                refused |= dict.fromkeys(write[KEYS], seq)
+            _note_reply(failed, write, seq, reply)
+        applied.replaced = {*applied.replaced, *(key for key in doubted if failed.dirty.get(key) != EARLIER)}
+        for key, seq in failed.dirty.items():
+            if seq != EARLIER:
+                applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
+        applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
+        if not refused:
+            self._is_missing |= dict.fromkeys(failed.dirty, False) | dict.fromkeys(failed.partial, True)
+        return refused
 
     def _would_end_connection(self, size_bytes: int) -> bool:
         self._unfinished += 1
@@ -194,19 +229,6 @@ def _note_rejection(
             rejected[key] = min(seqs[at], rejected.get(key, seqs[at]))
 
 
-def _note_failures(applied: Applied, writes: Writes, seqs: list[int], replies: Strings) -> dict[bytes, int]:
-    """Return the keys with an error that no earlier difference explains."""
-    failed, refused = Applied(), dict[bytes, int]()
-    for write, seq, reply in zip(writes, seqs, replies, strict=True):
-        if is_error(reply) and write[KIND] != EXPECT and failed.dirty.keys().isdisjoint(write[KEYS]):
-            refused |= dict.fromkeys(write[KEYS], seq)
-        _note_reply(failed, write, seq, reply)
-    for key, seq in failed.dirty.items():
-        applied.dirty[key] = min(seq, applied.dirty.get(key, seq))
-    applied.partial, applied.refusal = failed.partial, failed.refusal or applied.refusal
-    return refused
-
-
 def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
     """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
     writes = [part for operation in entry.operations for write in operation[WRITES] for part in by_key(write)]
@@ -238,7 +260,8 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
         return
     elif kind == EXPECT and reply == b":0\r\n":
         applied.partial += keys
-    if applied.partial and copies_key(write) and keys[0] in applied.partial:
-        applied.partial.append(keys[1])  # its former value must not outlive the expired source
+    elif applied.partial and len(keys) > 1 and expected in (b"", reply) and name_of(write) != b"pfmerge":
+        targets = [part[KEYS][0] for part in by_key(write)]  # they no longer have their former deadlines
+        applied.partial = [one for one in applied.partial if one not in targets]
     for key in keys:
         applied.dirty.setdefault(key, seq)

@@ -237,7 +237,17 @@ def test_a_skipped_transaction_of_several_keys_counts_as_partial_until_all_are_r
     assert replica.run(replica.store.apply([transaction(1, "LPUSHX a 1; LPUSHX b 1")], (), b"next", False)).is_torn
 
 
-@pytest.mark.parametrize("words", [("RENAME", "a", "b"), ("COPY", "a", "b", "REPLACE")])
-def test_the_target_of_an_expired_key_does_not_keep_its_former_value(replica, words):
-    replica.other.call("SET", "b", "former")
-    assert replica.follow((b"a", b"b"), request(*words), present={b"a": 1}).partial == [b"a", b"b"]
+@pytest.mark.parametrize("was_noticed", [False, True])
+@pytest.mark.parametrize(
+    ("text", "removed"),
+    [("RENAME a b", []), ("COPY a b", []), ("SUNIONSTORE b b a", []), ("SADD b x", [b"b"]), ("RENAME b a", [b"b"])],
+)
+def test_an_expired_key_takes_no_other_value_with_it(replica, text, removed, was_noticed):
+    replica.other.call("SADD", "a", "kept")
+    dirty = replica.follow((b"b",), request("SREM", "b", "y"), present={b"b": 1}).dirty if was_noticed else {}
+    words = text.encode().split()
+    write = MODIFY, 0, tuple(word for word in words if word in (b"a", b"b")), request(*words), b"", 0
+    entry = Entry(1, 2, 0, [(7, 2, 0, None, [write], 0)], present={b"b": 1})
+    applied = replica.run(replica.store.apply([entry], dirty, b"last", False))
+    assert (list(set(applied.partial)), bool(applied.replaced), applied.is_torn) == (removed, False, False)
+    assert replica.other.call("SMEMBERS", "a" if removed else "b") == [b"kept"]
