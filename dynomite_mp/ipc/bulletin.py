@@ -225,8 +225,13 @@ class Bulletin:
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
 
+    @property
+    def own_addresses(self) -> set[str]:
+        return {f"{host}:{one.port}" for one in self.members if one.is_local for host in (one.host, f"[{one.host}]")}
+
 
 REFUSED_VALUE: Final = "it cannot take the value of"
+STALLED: Final = "the datastore has not finished a transaction; look there for a slow command or CLIENT PAUSE"
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert

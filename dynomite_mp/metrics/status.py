@@ -20,6 +20,7 @@ from dynomite_mp.config.values import PeerTls
 from dynomite_mp.enums import NodeState, ProcessState, Role
 from dynomite_mp.ipc.bulletin import (
     REFUSED,
+    STALLED,
     CertificateRow,
     ConflictCount,
     ConflictRow,
@@ -197,7 +198,7 @@ def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, 
         conflicts=node.cluster.conflicts,
         replication="fanout" if node.cluster.fanout else "log" if node.cluster.replicas else "none",
         fanout_reason="".join(node.cluster.fanout),
-        has_hung_datastore=not stale and bool(datastore_problems(node)),
+        has_hung_datastore=not stale and (bool(datastore_problems(node)) or is_stalled(node)),
     )
 
 
@@ -326,6 +327,11 @@ def datastore_problems(node: NodeMetrics) -> list[str]:
     if waited_s * 1000 >= SILENT_MS:
         return [f"the datastore has not answered for {waited_s} s; check its process, its disk, and swapping"]
     return []
+
+
+def is_stalled(node: NodeMetrics) -> bool:
+    """Return whether the datastore holds back a transaction of the log. It may still answer pings."""
+    return any(row.trouble == STALLED and row.address in node.cluster.own_addresses for row in node.cluster.replicas)
 
 
 def log_problems(replicas: Iterable[ReplicaRow]) -> list[str]:

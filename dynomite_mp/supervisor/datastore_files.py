@@ -138,7 +138,7 @@ def is_whole_elsewhere(cluster: Bulletin) -> bool:
     After an unclean election a leader may be empty, so it is no proof until an operator has accepted the loss.
     """
     rows = cluster.replicas
-    own = {f"{host}:{one.port}" for one in cluster.members if one.is_local for host in (one.host, f"[{one.host}]")}
+    own = cluster.own_addresses
     shards = {row.shard for row in rows if row.address in own}
     if not shards or any(row.state == LOSS and row.shard in shards for row in cluster.recoveries):
         return False

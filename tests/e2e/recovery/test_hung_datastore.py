@@ -268,6 +268,7 @@ def test_status_names_a_datastore_that_holds_back_only_writes(cluster: Cluster) 
         assert store.call("CLIENT", "PAUSE", 60_000, "WRITE") == b"OK"
         client.call("INCR", "n")
         wait_for(lambda: has_problem(node, "the datastore has not finished"), 30, "the warning")
+        assert node.command("status", "--conf", str(node.conf_path)).returncode == 8
         assert store.call("CLIENT", "UNPAUSE") == b"OK"
     wait_for(lambda: not has_problem(node, "datastore"), 30, "the end of the warning")
 
