@@ -25,7 +25,7 @@ Invariants:
 
 import logging
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import chain, islice
@@ -34,12 +34,12 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Write
 from dynomite_mp.protocol.log.framing import frame_of
-from dynomite_mp.protocol.log.messages import Contents, Fetch, Keys, LogInfo, Values
+from dynomite_mp.protocol.log.messages import Contents, Fetch, Keys, LogInfo, Status, Values
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
 from dynomite_mp.replication.log.expired_keys import Suppliers
-from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, ORIGINS, LocalCopy
+from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
 
@@ -316,7 +316,9 @@ class Copier:
         self._own_source.note_reloaded(keys)
         if values.clock_ms > self._env.wall_ms() + 2 * self._env.limits.skew_ms:
             copy.note_early_expiry(values.clock_ms)
-        origins = values.origins if values.origins or ORIGINS in copy.dirty else copy.origins
+        origins = values.origins
+        if values.is_mixed:  # the origins of both replicas cover the log
+            origins = {one: min(number, origins[one]) for one, number in copy.origins.items() if one in origins}
         refused = yield from copy.put(values.writes, origins, asked.fetch.keys)
         self.library_copies += FUNCTIONS in asked.fetch.keys
         if FUNCTIONS in refused:
@@ -360,6 +362,7 @@ class Source:
         self._reading = 0
         self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
+        self._refused: set[str] = set()  # the replicas that need a key of its partial transactions
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
         self._retained: dict[str, tuple[int, float]] = {}  # an entry, and when it was asked for
@@ -393,6 +396,11 @@ class Source:
         """Whether another replica may have keys that have expired early here."""
         return bool(self._copy.expired_ms) and (self.suppliers is None or self.suppliers.are_whole)
 
+    def servable(self, statuses: Mapping[str, Status]) -> dict[str, Status]:
+        """Return the other replicas that may be able to reload their keys from this one."""
+        refused = self._refused if self._copy.contents is Contents.MIXED else ()
+        return {one: status for one, status in statuses.items() if one != self._env.me and one not in refused}
+
     def retain(self, reader: str, seq: int) -> None:
         """Keep the log from that entry on, for a reader that is no replica."""
         self._retained[reader] = seq, self._env.now_ms
@@ -402,6 +410,7 @@ class Source:
         self._scans, self._reading = {}, 0
 
     def note_reloaded(self, keys: Collection[bytes]) -> None:
+        self._refused.clear()
         for member, scan in list(self._scans.items()):
             scan.reloaded.update(keys)
             if len(scan.reloaded) > RELOADED_MOST:
@@ -424,6 +433,11 @@ class Source:
         return None
 
     def _answer(self, member: str, fetch: Fetch) -> Job[None]:
+        if self._copy.contents is Contents.MIXED:  # an interim leader, whose dirty keys are not the result of the log
+            dirty = self._copy.dirty
+            if ALL_KEYS in dirty or any(key in dirty and not key.startswith(RESERVED) for key in fetch.keys):
+                self._refused.add(member)
+                return
         if self._copy.expired_ms and (yield from self._may_have_expired(fetch.keys)):
             if self.withholds_values:
                 return  # the receiver asks again
@@ -455,8 +469,7 @@ class Source:
 
         Return None after a jump of the clock, because the datastore may have taken keys for expired that are not."""
         env, copy, jumps, was_early = self._env, self._copy, self._env.clock_jumps, self._copy.expires_early
-        origins = {} if copy.contents is Contents.MIXED else copy.origins  # those may name requests that never ran
-        values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, origins, copy.log.term)
+        values = Values(fetch.epoch, fetch.number, copy.log.last, (), None, copy.origins, copy.log.term)
         if fetch.cursor is None:
             values = values._replace(writes=(yield from self._values(fetch)))
         elif page := (yield from self._small_page(reader, fetch, owns)):
@@ -469,7 +482,8 @@ class Source:
         yield from copy.datastore.verify()
         yield from copy.read_datastore_clock(env.limits.skew_ms, is_repeated=True)
         has_jumped = jumps != env.clock_jumps or copy.expires_early > was_early
-        return None if has_jumped else values._replace(clock_ms=env.wall_ms())
+        is_mixed = copy.contents is Contents.MIXED
+        return None if has_jumped else values._replace(clock_ms=env.wall_ms(), is_mixed=is_mixed)
 
     def send_in_parts(self, answer: Answer, send: Callable[[Answer], None]) -> Job[None]:
         parts = list(in_parts(answer.writes)) if answer.writes else [answer.writes]

@@ -337,6 +337,8 @@ class Values(NamedTuple):
     has_more: bool = False
     clock_ms: int = 0
     """The source's clock, by which its datastore has expired keys."""
+    is_mixed: bool = False
+    """`origins` may also name requests that the log does not have."""
 
 
 class Part(NamedTuple):

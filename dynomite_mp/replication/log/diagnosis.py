@@ -59,6 +59,8 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
 def _left_by(statuses: Mapping[str, Status]) -> str:
     """Return what is given up if only these replicas remain."""
     present = [one for one in statuses.values() if one.is_open]
+    if any(one.contents == Contents.MIXED for one in present):
+        return "the writes that only those nodes have, which may be parts of a transaction"
     if any(one.position > START or one.contents == Contents.UNKNOWN or _is_reloading(one) for one in present):
         return "the writes that only those nodes have"
     if any(one.remains for one in present):

@@ -14,7 +14,7 @@ from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.leader import Leader
-from dynomite_mp.replication.log.local_copy import ORIGINS, PAGE_KEYS, LocalCopy
+from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -29,7 +29,7 @@ def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_cl
 
 def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
     term, seq = status.position
-    worst = Contents.EXACT if copy.contents is Contents.MIXED else Contents.AHEAD  # the latter has to reload keys
+    worst = max(copy.contents, Contents.AHEAD)
     is_fit = status.can_lead and status.contents <= worst and not (status.unmerged or status.has_prior_keys)
     return is_fit and not status.sync and copy.log.first <= seq + 1 <= copy.log.last and copy.log.term_at(seq) == term
 
@@ -50,7 +50,8 @@ class InterimLeader(Leader):
 
     def is_done(self, statuses: Mapping[str, Status]) -> bool:
         """Whether its successor has the whole log, or cannot get it."""
-        return self._successor not in statuses or not _can_catch_up(self._copy, statuses[self._successor])
+        status = self._source.servable(statuses).get(self._successor)
+        return status is None or not _can_catch_up(self._copy, status)
 
     def note_statuses(self, statuses: dict[str, Status]) -> None:
         pass
@@ -60,10 +61,7 @@ class InterimLeader(Leader):
 
     def next_job(self) -> Job[None] | None:
         """Only the successor may reload keys. Any other replica would then look as whole as that one."""
-        fetch, self._source.fetches = self._source.fetches.get(self._successor), {}
-        if fetch is None or (self._copy.contents is Contents.MIXED and ORIGINS in fetch.keys):
-            return None  # that successor has a partial transaction too, which a reload would hide
-        self._source.fetches[self._successor] = fetch
+        self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
         return self._source.next_job()
 
 

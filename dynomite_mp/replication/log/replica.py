@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK
+from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK, STALLED
 from dynomite_mp.protocol.log import messages
 from dynomite_mp.protocol.log.entries import SEQ, START, Position
 from dynomite_mp.protocol.log.messages import (
@@ -221,7 +221,7 @@ class Replica(Jobs):
         if not self._is_connected:
             return "the datastore is not connected"
         if self._is_stalled:
-            return "the datastore has not finished a transaction; look there for a slow command or CLIENT PAUSE"
+            return STALLED
         if self.copy.misses_evicted_keys and isinstance(self.role, Follower) and not self.role.may_reload:
             return "it may lack evicted keys, and waits for a replica that has them; start all nodes"
         if own := self._trouble or (isinstance(self.role, Follower) and self.role.trouble) or self._copier.trouble:
@@ -278,7 +278,8 @@ class Replica(Jobs):
         self._open_ms = self._env.now_ms + self._env.heartbeat_ms
         self._set_role(None)
         self._set_readable(False)
-        self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir")
+        restart = ", and restart the node" if isinstance(failure, FileNotFoundError) else ""
+        self._report(f"its files cannot be written: {failure.strerror}; check the disk of data_dir{restart}")
         with suppress(OSError):  # a disk that refuses even this does not take the datastore's expiries either
             self.copy.note_unstored_clock(max(self._env.wall_ms(), self._env.stepped_back_from_ms))
         with suppress(OSError):  # it is reported already
@@ -753,7 +754,7 @@ class Replica(Jobs):
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         is_interim = member == self._env.me and has_only_whole_log(self.shard, voters[member], voters)
-        if is_interim and better_holder(self.copy, voters, has_wrong_clock=False):
+        if is_interim and better_holder(self.copy, self.source.servable(voters), has_wrong_clock=False):
             return Verdict.CLEAN
         return verdict(self.shard, member, voters, self.copy.ballot.decision, self._env.limits.preferred)
 
@@ -798,7 +799,9 @@ class Replica(Jobs):
             has_wrong_clock = self.shard.name in self._env.irreplaceable
             has_wrong_clock |= bool(self.copy.expired_ms and self.copy.dirty)  # it would checkpoint expired keys
             is_doubtful = has_wrong_clock or outcome is Verdict.UNCLEAN or self.copy.contents is Contents.MIXED
-            successor = better_holder(self.copy, votes, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
+            others = self.source.servable(votes)
+            successor = better_holder(self.copy, others, has_wrong_clock=has_wrong_clock) if is_doubtful else ""
+            assert successor or outcome is not Verdict.CLEAN or self.copy.contents is not Contents.MIXED
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)

@@ -433,8 +433,8 @@ def test_a_source_that_another_client_flushes_does_not_empty_the_receiver():
     assert scans and differences(world) == []
 
 
-@pytest.mark.parametrize("both_refuse", [False, True])
-def test_a_follower_with_a_partial_transaction_passes_its_log_on(both_refuse):
+@pytest.mark.parametrize("third", ["behind", "ahead of its log", "refuses too", "misses the key"])
+def test_a_follower_with_a_partial_transaction_passes_its_log_on(third):
     def refuse_pushes(store):
         execute = store.execute
         store.execute = lambda words, now_ms: b"-ERR no\r\n" if words[0] == b"RPUSH" else execute(words, now_ms)
@@ -442,16 +442,23 @@ def test_a_follower_with_a_partial_transaction_passes_its_log_on(both_refuse):
     world = started()
     leader, torn, behind = leader_first(world)
     ask(leader, "INCR", "n", **QUORUM)
+    ask(leader, "RPUSH", "jobs", "first", **QUORUM)
+    ask(leader, "PEXPIRE", "jobs", 1000 if third == "misses the key" else 100_000, **QUORUM)
+    if third == "ahead of its log":
+        send(leader, (b"INCR", b"other"), "DC_QUORUM", lambda *_: None)
+        assert world.run(1, lambda: stored(behind, "other"), every_us=0)
     behind.kill()
+    ask(leader, "PERSIST", "jobs", **QUORUM)
     ask(leader, "INCR", "n", **QUORUM)
-    for machine in (torn, behind)[: 1 + both_refuse]:
+    for machine in (torn, behind)[: 1 + (third == "refuses too")]:
         refuse_pushes(machine.store)
     send(leader, Transaction(((b"INCR", b"n"), (b"RPUSH", b"jobs", b"x"))), "DC_QUORUM", lambda *_: None)
     assert world.run(1, lambda: replica_of(torn).copy.dirty, every_us=0)
     leader.kill()
+    world.run(1.5)
     behind.start()
     world.run(5)
-    if both_refuse:
+    if third in ("refuses too", "misses the key"):
         assert replica_of(torn).diagnosis().waits_for == [leader.member]
     else:
-        assert (ask(torn, "INCR", "n", **QUORUM), ask(torn, "LLEN", "jobs", **QUORUM)) == (4, 1)
+        assert (ask(torn, "INCR", "n", **QUORUM), ask(torn, "LLEN", "jobs", **QUORUM)) == (4, 2)
