@@ -422,7 +422,8 @@ class Machine:
             event = target.happen, target._life, lambda: target.node.on_frame(frame)
             self.world.carry(self.member, member, *event, size_bytes=len(frame))
 
-    send_now = send
+    def send_now(self, member, frame):
+        type(self).send(self, member, frame)
 
     def _notice_reset(self, other):
         self._reset.discard(other.member)
