@@ -7,8 +7,8 @@ These commands describe the state at the end of a batch. So it is safe to make t
 The journal gets the whole stream instead if they would be too many, or if a delivered entry is deleted by then.
 """
 
-import re
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -20,8 +20,7 @@ from dynomite_mp.protocol.redis.replies import elements_of, is_error, text_of
 from dynomite_mp.protocol.redis.requests import integer_of, request
 
 NEW_ENTRIES: Final = b">"
-LISTED_MOST: Final = 5000  # pending entries in one batch
-DELETING: Final = re.compile(rb"(?i)\n(?:xdel|xdelex|xackdel|maxlen|minid)\r")
+LISTED_MOST: Final = 5000  # pending entries of one stream in one batch
 
 Ask = Callable[[Sequence[bytes]], list[bytes]]
 
@@ -50,7 +49,7 @@ def consumers_in(command: str, database: int, words: Sequence[bytes]) -> list[Co
 
 
 def states_of(
-    bench: Workbench, consumers: Sequence[Consumer], database: int, logged: bytes, at_ms: int | None
+    bench: Workbench, consumers: Sequence[Consumer], database: int, logged: bytes, at_ms: int | None, began_ms: int
 ) -> tuple[dict[Name, bytes], set[Name]]:
     """Return the commands for each stream, and the streams that are needed whole.
 
@@ -59,19 +58,21 @@ def states_of(
     found, claims = dict.fromkeys(consumers), logged.count(b"\nXCLAIM\r")  # a claim can push an entry out of COUNT
     for source, target in carried(database, logged):
         found |= {one._replace(stream=target): None for one in found if one.stream == source}
-    states, whole, room = dict[Name, list[bytes]](), set[Name](), LISTED_MOST
+    states, whole, counts = dict[Name, list[bytes]](), set[Name](), Counter[Name]()
     for stream, group, name, after_id, most in found:
         own_database, key = stream
         ask = partial(bench.execute, own_database, protocol=2, at_ms=at_ms)
         commands = _creation(ask, key, group, name)
         if commands and after_id != NEW_ENTRIES and stream not in whole:
+            room = LISTED_MOST - counts[stream]
             (listed,) = ask([request(b"XPENDING", key, group, b"(" + after_id, b"+", min(most + claims, room), name)])
             pending = [] if is_error(listed) else elements_of(listed)
-            room -= len(pending)
-            deliveries = _deliveries(ask, key, group, pending, at_ms or time.time_ns() // 10**6) if room else []
-            if not room or (len(deliveries) < len(pending) and DELETING.search(logged)):
+            counts[stream] += len(pending)
+            now_ms = time.time_ns() // 10**6  # Redis 7.0 counts idle times by the running clock
+            deliveries = _deliveries(ask, key, group, pending, began_ms, now_ms) if len(pending) < room else None
+            if deliveries is None:
                 whole.add(stream)
-            commands += deliveries
+            commands += deliveries or ()
         if (expiry := bench.written()) or commands:
             states.setdefault(stream, []).extend((SELECT[own_database], *commands, expiry))
     return {stream: b"".join(commands) for stream, commands in states.items()}, whole
@@ -85,12 +86,16 @@ def _creation(ask: Ask, *names: bytes) -> list[bytes]:
     return [request(b"XGROUP", b"CREATECONSUMER", *names)] if created == b":0\r\n" else []
 
 
-def _deliveries(ask: Ask, key: bytes, group: bytes, pending: Sequence[bytes], now_ms: int) -> list[bytes]:
-    """Leave out the deleted entries, because XCLAIM would drop them from the pending list."""
+def _deliveries(
+    ask: Ask, key: bytes, group: bytes, pending: Sequence[bytes], began_ms: int, now_ms: int
+) -> list[bytes] | None:
+    """Return None if the batch has delivered an entry that is deleted. XCLAIM would drop it from the pending list."""
     rows, commands = list(map(elements_of, pending)), []
     entries = ask([request(b"XRANGE", key, text_of(id_), text_of(id_)) for id_, *_ in rows])
     for (id_, name, idle_ms, count), entry in zip(rows, entries, strict=True):
         if entry.startswith(b"*1"):
             delivery = b"TIME", now_ms - int(idle_ms[1:]), b"RETRYCOUNT", int(count[1:])
             commands.append(request(b"XCLAIM", key, group, text_of(name), 0, text_of(id_), *delivery, b"JUSTID"))
+        elif now_ms - int(idle_ms[1:]) >= began_ms:
+            return None
     return commands

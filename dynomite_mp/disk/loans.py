@@ -172,7 +172,7 @@ class Loans:
             self._note(database, going, commands, at_ms)
         if self.consumers:
             self.large_values.note(sum(map(len, said)))
-            states, whole = states_of(self._bench, self.consumers, database, commands, at_ms)
+            states, whole = states_of(self._bench, self.consumers, database, commands, at_ms, self._records.now_ms)
             for name, state in states.items():
                 self._journal(database, [name], state, is_watched=False)
             self._journal_values(whole, at_ms)
