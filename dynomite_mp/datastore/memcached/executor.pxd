@@ -13,7 +13,7 @@ cdef frozenset WRITES, PROBED, INCREMENTS, LOG_ITEM, HAVE_IDS
 cdef class Step:
     cdef public bytes command
     cdef public list words
-    cdef public object kind
+    cdef public object kind, store
     cdef public bint hides_creation, may_copy
 
 

@@ -32,7 +32,7 @@ from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadl
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import NO_COPY
-from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, BinaryStores, Transactions
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
     FLUSH_START,
@@ -66,7 +66,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.memcache.binary import FLUSH_OFF
 from dynomite_mp.protocol.memcache.cas_ids import CasIds
 from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
-from dynomite_mp.protocol.memcache.conditional_stores import is_conditional
+from dynomite_mp.protocol.memcache.conditional_stores import NO_SUCH_ID, ConditionalStore, is_conditional
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
 from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek_line, put
@@ -85,8 +85,6 @@ NOT_STORED: Final = (b"NOT_STORED", b"NS")
 OK: Final = b"OK\r\n"
 UNKNOWN_PER_ITEM: Final = 8
 """So many items of unknown size count as one of the largest size. With fewer, small items need more transactions."""
-NO_SUCH_ID: Final = b"C18446744073709551615"
-"""An md with this flag only says whether the item exists. An mg would hold the item, and take its recache flag."""
 OFFERED_AT_ONCE, OFFERED_BYTES = 16, 4 << 20
 
 
@@ -100,6 +98,7 @@ class Step:
         self.may_copy = may_copy
         """If it finds no item, the item of its sender is good enough. Otherwise it is logged as a miss."""
         self.hides_creation = _hides_creation(words)
+        self.store: ConditionalStore | None = None
 
 
 class MemcacheExecutor:
@@ -204,7 +203,10 @@ class MemcacheExecutor:
             writes: list[Write] = [] if work.plan else list(work.writes)
             for step in work.plan:
                 is_new = step.hides_creation and next(replies).startswith(b"NF")
-                reply = next(replies)
+                if step.store is None:
+                    reply = next(replies)
+                else:
+                    reply = step.store.reply(list(islice(replies, len(step.store.first))), next(replies))
                 probed = next(replies) if step.words[0] in PROBED else b""
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
@@ -253,23 +255,19 @@ class MemcacheExecutor:
         commands: list[bytes] = []
         replies: list[bytes] = []
         used: set[bytes] = set()
-        stores: list[bytes] = []  # conditional ones; while there are any, `commands` is empty
         for step in steps:
             words = step.words
-            is_store = words[0].startswith(b"mc:ms.") and is_conditional(words[2])
-            if stores and not is_store:
-                replies += yield BinaryStores.of(stores)
-                stores = []
-            if (is_store and not stores) or (words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T")):
+            if words[0] == b"mc:ma" and words[1] in used and _has_flag(words, b"T"):
                 replies += yield from self._transactions.write(commands, record, is_last=False)
                 commands, used, record = [], set(), None
             used.update(keys_in(words))
             self._add_commands(step, commands, now_ms)
-            if is_store:
-                stores.append(commands.pop(0))
-                if commands or step is steps[-1]:  # its probe, or the end of the transaction, must wait for it
-                    replies += yield BinaryStores.of(stores)
-                    stores = []
+            if (store := step.store) is not None and store.has_trial:
+                last_at = -2 if words[0] in PROBED else -1
+                replies += yield from self._transactions.write(commands[:last_at], record, is_last=False)
+                commands, record = commands[last_at:], None
+                if store.refusal(replies[-len(store.first) :]):
+                    commands[0] = store.without_effect()
         return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
 
     def _add_commands(self, step: Step, commands: list[bytes], now_ms: int) -> None:
@@ -277,7 +275,9 @@ class MemcacheExecutor:
         text = text_of(relative_request(step.command, now_ms, self._transactions.ahead_s))
         if step.hides_creation:
             commands.append(line_of(b"md", key, NO_SUCH_ID))
-        commands.append(self._ids.asked(text) if name in HAVE_IDS else text)
+        text = self._ids.asked(text) if name in HAVE_IDS else text
+        step.store = ConditionalStore(text) if name.startswith(b"mc:ms.") and is_conditional(text) else None
+        commands += (*step.store.first, step.store.last) if step.store else (text,)
         if name in PROBED:
             commands.append(peek_line(key))
 

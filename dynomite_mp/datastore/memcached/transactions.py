@@ -27,8 +27,6 @@ from dynomite_mp.datastore.memcached.delayed_flush import KEY_IN_LINE, DelayedFl
 from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache.items import item_in, line_of
-from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 ITEMS_PER_SHARD: Final = 2
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
@@ -46,18 +44,6 @@ def trouble(reply: bytes, hint: str = "see its log") -> DatastoreTrouble:
 def position_keys(shard: str) -> tuple[bytes, bytes]:
     """Return the keys of a shard's counter and record. Each has a space, so that no text command can name it."""
     return RESERVED + shard.encode() + b" counter", RESERVED + shard.encode() + b" record"
-
-
-class BinaryStores(Exchange):
-    """An array of protocol.memcache.conditional_stores, which the io worker sends on another connection."""
-
-    @classmethod
-    def of(cls, texts: Sequence[bytes]) -> "BinaryStores":
-        return cls(request(*texts), len(texts))
-
-    @property
-    def texts(self) -> list[bytes]:
-        return words_in(self.payload)
 
 
 class Transactions:

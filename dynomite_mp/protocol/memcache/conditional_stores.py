@@ -1,54 +1,70 @@
-"""Turns a binary add, replace, append or prepend back into its packet, for the datastore.
+"""Keeps the old item if memcached has no room for a binary add, replace, append or prepend.
 
-Between nodes it is an `ms`, because its key may have any bytes and its reply has a cas id. But memcached deletes the
-old item when it cannot allocate the new one of an `ms`. So a refused add would release another client's lock.
+Between nodes those are an `ms`. But memcached deletes the old item when it cannot allocate the new one of an `ms`, so a
+refused add would release another client's lock. The datastore therefore gets the classic command, and `me` for the id.
+
+A classic command has no base64 key, and no cas id for append. Such an `ms` waits for a trial instead: a `replace` of
+the same size, for a reserved key that never exists. An add also waits for the answer that its key is missing.
+
+Invariant: memcached accepts the classic line. After a malformed one it would execute the value as a command.
 """
 
-import base64
 import re
-import struct
+from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESERVED
 
-HEADER: Final = struct.Struct(">BBHBBHI4sQ")
-REQUEST_MAGIC, REPLY_MAGIC = 0x80, 0x81
 MARK: Final = b"Obinary:conditional"
 """An opaque token, which memcached and older nodes ignore."""
-LINE: Final = re.compile(rb"ms ([^ ]+) \d+ (?:F(\d+) T(\d+) )?(?:C(\d+) )?(?:c )?M([ERAP]) %b( b)?\r\n" % MARK)
-OPCODES: Final = {b"E": 0x02, b"R": 0x03, b"A": 0x0E, b"P": 0x0F}
-ERRORS: Final = {3: b"SERVER_ERROR object too large for cache", 0x82: b"SERVER_ERROR out of memory storing object"}
-REFUSALS: Final = {1: b"NF", 2: b"EX", 5: b"NS"}
+LINE: Final = re.compile(rb"ms ([^ ]+) (\d+) (?:F(\d+) T(\d+) )?(?:C(\d+) )?(?:c )?M([ERAP]) %b( b)?\r\n" % MARK)
+NAMES: Final = {b"E": b"add", b"R": b"replace", b"A": b"append", b"P": b"prepend"}
+REFUSALS: Final = {b"NOT_STORED\r\n": b"NS\r\n", b"EXISTS\r\n": b"EX\r\n", b"NOT_FOUND\r\n": b"NF\r\n"}
+CAS_ID: Final = re.compile(rb" cas=(\d+) fetch=")
+NO_SUCH_ID: Final = b"C18446744073709551615"
+"""An md with this flag only says whether the item exists. An mg would hold the item, and take its recache flag."""
 
 
 def is_conditional(text: bytes) -> bool:
     return LINE.match(text) is not None
 
 
-def packet_of(text: bytes) -> bytes:
-    line, key, value = _parts(text)
-    _, flags, expiry, cas_id, mode, _ = line.groups(b"0")
-    extras = struct.pack(">II", int(flags) % 2**32, int(expiry) % 2**32) if mode in b"ER" else b""
-    sizes = len(key), len(extras), 0, 0, len(extras) + len(key) + len(value)
-    return HEADER.pack(REQUEST_MAGIC, OPCODES[mode], *sizes, b"", int(cas_id) % 2**64) + extras + key + value
+class ConditionalStore:
+    """The commands for one such `ms`: some `first` ones, and then the `last` one."""
 
+    def __init__(self, text: bytes) -> None:
+        line = LINE.match(text)
+        assert line is not None
+        key, size, flags, expiry, cas_id, mode, base64 = line.groups(b"")
+        item_flags, self._mode_at = int(flags or 0) % 2**32, line.start(6)
+        self.has_trial = bool(base64 or (cas_id and mode != b"R"))
+        """`last` must not run until `refusal` has judged the replies to `first`."""
+        if self.has_trial:
+            key_bytes = len(key.rstrip(b"=")) * 3 // 4 if base64 else len(key)
+            trial_key = RESERVED.ljust(key_bytes, b"?")
+            value = bytes(max(int(size) + key_bytes - len(trial_key), 0))
+            self.first = [b"replace %b %d 0 %d\r\n%b\r\n" % (trial_key, item_flags, len(value), value)]
+            self.first += [b"md %b %b%b\r\n" % (key, NO_SUCH_ID, base64)] * (mode == b"E")
+            self.last = text
+        else:
+            name, end = (b"cas", b" %d" % (int(cas_id) % 2**64)) if cas_id else (NAMES[mode], b"")
+            words = name, key, item_flags, min(int(expiry or 0), 2**31 - 1), size, end
+            self.first = [b"%b %b %d %d %b%b\r\n" % words + text[line.end() :]]
+            self.last = b"me %b\r\n" % key
 
-def meta_reply(text: bytes, status: int, cas_id: int) -> bytes:
-    """Return what the `ms` would have replied."""
-    if status in REFUSALS:
-        return (REFUSALS[status] if _parts(text)[0][4] else b"NS") + b"\r\n"
-    return (ERRORS.get(status, b"SERVER_ERROR status %d" % status) if status else b"HD c%d" % cas_id) + b"\r\n"
+    def refusal(self, first: Sequence[bytes]) -> bytes:
+        if first[0].startswith(b"SERVER_ERROR"):
+            return first[0]
+        return b"NS\r\n" if first[-1].startswith(b"EX") else b""
 
+    def without_effect(self) -> bytes:
+        """Return a command of the same length for a queued `ms`. With an invalid mode, memcached skips the value."""
+        return self.last[: self._mode_at] + b"?" + self.last[self._mode_at + 1 :]
 
-def trial_of(text: bytes) -> bytes:
-    """Return a text command that allocates an item of the same size and stores nothing, because its key is reserved."""
-    line, key, value = _parts(text)
-    trial_key = RESERVED.ljust(len(key), b"?")
-    value = value[len(trial_key) - len(key) :]
-    return b"replace %b %d 0 %d\r\n%b\r\n" % (trial_key, line[2] not in (None, b"0"), len(value), value)
-
-
-def _parts(text: bytes) -> tuple[re.Match[bytes], bytes, bytes]:
-    line = LINE.match(text)
-    assert line is not None
-    return line, base64.b64decode(line[1]) if line[6] else line[1], text[line.end() : -2]
+    def reply(self, first: Sequence[bytes], last: bytes) -> bytes:
+        """Return what the `ms` would have replied."""
+        if self.has_trial:
+            return self.refusal(first) or last
+        if first[0] != b"STORED\r\n":
+            return REFUSALS.get(first[0], first[0])
+        return b"HD c%b\r\n" % (found[1] if (found := CAS_ID.search(last)) else b"0")

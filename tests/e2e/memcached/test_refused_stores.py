@@ -60,11 +60,10 @@ def test_a_binary_value_that_is_too_large_deletes_nothing(racks, replication):
                 assert b"new" in text.call(b"gets k"), "a value was executed as a command"
 
 
-@pytest.mark.parametrize("protocol", ["auto", "ascii"])
-def test_full_racks_keep_an_item_through_a_refused_add_and_an_increment(protocol):
+def test_full_racks_keep_an_item_through_a_refused_add_and_an_increment():
     def prepare(nodes):
         for node in nodes:
-            bare = stack.enter_context(BareMemcached(node.host, "-M", "-m", "16", "-B", protocol))
+            bare = stack.enter_context(BareMemcached(node.host, "-M", "-m", "16"))
             node.conf["servers"] = [bare.server]
             stores.append(stack.enter_context(bare.connect()))
 

@@ -14,9 +14,7 @@ from typing import Final
 from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.datastore.interface import Exchange
 from dynomite_mp.datastore.memcached.keyspace import KeyPage
-from dynomite_mp.datastore.memcached.transactions import BinaryStores
 from dynomite_mp.workers.base import DatastoreAddress
-from dynomite_mp.workers.io.binary_link import BinaryLink
 from dynomite_mp.workers.io.log.key_listings import KeyListings
 from dynomite_mp.workers.io.path.log_path import ExchangeConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -59,7 +57,6 @@ class StoreLink:
         self._is_closed = self._is_suspended = False
         self._connecting: asyncio.Task[None] | None = None
         self._listings = KeyListings(store, dialect)
-        self._binary = BinaryLink(store, dialect)
         self._page: asyncio.TimerHandle | None = None
         self._watching = None if store.address.path else self._loop.create_task(self._watch())
         self._start()
@@ -68,9 +65,7 @@ class StoreLink:
         assert self.conn is not None
         if type(exchange) is KeyPage:
             page = self._listings.page(int(exchange.payload))
-            self._page = self._loop.call_later(0 if len(page) > 1 else LISTING_S, self._give_replies, page)
-        elif type(exchange) is BinaryStores:
-            self._binary.send(exchange.texts, self._give_replies, self.conn.close)
+            self._page = self._loop.call_later(0 if len(page) > 1 else LISTING_S, self._give_page, page)
         else:
             self.conn.exchange(*exchange)
 
@@ -78,12 +73,11 @@ class StoreLink:
         """Return the requests of the exchange in flight, and for how many nanoseconds it has waited."""
         return (b"", 0) if self.conn is None or self._up_since_s is None else self.conn.unanswered()
 
-    def _give_replies(self, replies: list[bytes]) -> None:
-        self._on_replies(replies)
+    def _give_page(self, page: list[bytes]) -> None:
+        self._on_replies(page)
         self._path.log.wake()
 
-    def _close_others(self) -> None:
-        self._binary.close()
+    def _end_listings(self) -> None:
         self._listings.clear()
         if self._page is not None:
             self._page.cancel()
@@ -92,7 +86,7 @@ class StoreLink:
         self._is_closed = True
         if self._watching is not None:
             self._watching.cancel()
-        self._close_others()
+        self._end_listings()
         if self.conn is not None:
             self.conn.close()
 
@@ -171,7 +165,7 @@ class StoreLink:
     def on_lost(self, _conn: ExchangeConn, error: int) -> None:
         log.debug("the log's connection to the datastore has ended: %s", os.strerror(error) if error else "closed")
         up_since_s, self._up_since_s, self.conn = self._up_since_s, None, None
-        self._close_others()
+        self._end_listings()
         if up_since_s is not None and not self._is_closed:
             self._on_change(False)
         is_steady = up_since_s is not None and self._loop.time() > up_since_s + STEADY_S

@@ -13,6 +13,7 @@ cdef class DatastoreConn(TargetConn):
     cdef ReplyScan scan
     cdef public bint has_databases  # the datastore has as many databases as the node offers
     cdef int database               # the database that is selected after all queued requests
+    cdef list part_replies          # of memcached: the replies to the parts of the request whose reply is next
     cdef bytes refusal              # the first error among the parts of the request whose reply is next
     cdef list gates                 # (slot position, bytes_out at its start, callback), the oldest first
     cdef bint is_asking             # the callback of the first gate has been called

@@ -42,6 +42,7 @@ cdef class DatastoreConn(TargetConn):
         self.group = group
         self.index = index
         self.gates = []
+        self.part_replies = []
         reply_scan_reset(&self.scan)
 
     cdef int flush(self) except -1:
@@ -149,6 +150,8 @@ cdef class DatastoreConn(TargetConn):
                     self.handshake_reply(p, self.scan.pos)
                 elif slot.kind < SLOT_PART:
                     self.path.target_reply(self, &slot, p, self.scan.pos, self.scan.is_error)
+                elif self.path.protocol.for_store != NULL:
+                    self.part_replies.append(p[:self.scan.pos])
                 elif self.scan.is_error and self.refusal is None:
                     self.refusal = p[:self.scan.pos]
                 self.let_go(&slot)

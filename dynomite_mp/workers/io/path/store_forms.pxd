@@ -26,6 +26,7 @@ cdef struct Typed:
 cdef class Original:
     cdef bytes request              # in the form used between nodes
     cdef object plan                # None: its reply stays as it is
+    cdef bint has_writing_part      # so it may have been executed although its own slot is unsent
     cdef uint32_t token
     cdef bint is_led                # this node is the primary, and sends the effect to the other replicas
 

@@ -20,7 +20,7 @@ from dynomite_mp.protocol.command_lookup cimport ROUTING_LOCAL_NODE, SPLIT_NONE
 from dynomite_mp.protocol.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.workers.links.request cimport REQUEST_WAITING, SLOT_PART, SLOT_SELECT
 
-from dynomite_mp.protocol.memcache.conditional_stores import is_conditional
+from dynomite_mp.protocol.memcache.conditional_stores import ConditionalStore, is_conditional
 
 
 @cython.no_gc
@@ -70,7 +70,7 @@ cdef class StoreForms:
             original.request, original.plan, text = kept, self.ids.answered, self.ids.asked(p[:n])
             kept, p, n = original, text, len(text)
             if p[0] == c"m" and is_conditional(text):
-                slot = enqueue_binary(conn, original, text)
+                slot = enqueue_conditional(conn, original, text)
         if slot == NULL:
             slot = conn.enqueue(NULL, 0, p, n)
         if slot != NULL:
@@ -183,16 +183,20 @@ cdef class StoreForms:
         return keys
 
 
-cdef Slot* enqueue_binary(DatastoreConn conn, Original original, bytes text) except NULL:
-    """The request runs on another connection, while a gate holds this one. A no-op takes its place in the queue."""
-    def done(replies):
-        reply = original.plan(replies[0])
-        original.plan = lambda _: reply
-        conn.open_gate(b"")
+cdef Slot* enqueue_conditional(DatastoreConn conn, Original original, bytes text) except NULL:
+    cdef bytes part
+    store, with_ids = ConditionalStore(text), original.plan
 
-    enqueue_part(conn, b"mn\r\n", 4).kind = SLOT_PART
-    conn.shut_gate(lambda _: conn.owner.binary.send([text], done, conn.close))
-    return enqueue_part(conn, b"mn\r\n", 4)
+    def finish(last):
+        first, conn.part_replies = conn.part_replies, []
+        return with_ids(store.reply(first, last))
+
+    for part in store.first:
+        enqueue_part(conn, part, len(part)).kind = SLOT_PART
+    if store.has_trial:
+        conn.shut_gate(lambda open_gate: open_gate(store.without_effect() if store.refusal(conn.part_replies) else b""))
+    original.plan, original.has_writing_part, part = finish, not store.has_trial, store.last
+    return enqueue_part(conn, part, len(part))
 
 
 cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:

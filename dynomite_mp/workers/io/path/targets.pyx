@@ -335,8 +335,8 @@ cdef class Targets:
         """A request that was sent may have been executed. So a read goes elsewhere, and a write does not."""
         cdef Request* request = request_of(slot)
         as_asked(slot, &p, &n)
-        if self.protocol.for_store != NULL and isinstance(target, DatastoreConn) and (<DatastoreConn>target).is_asking:
-            slot.is_unsent = (<DatastoreConn>target).is_asking = False      # see store_forms.enqueue_binary
+        if has_plan(slot) and (<Original>slot.original).has_writing_part:
+            slot.is_unsent = False
         if slot.is_write:
             self.order.answered((<DatastoreConn>target).group, slot.bucket, slot.is_write == 2)
         if request == NULL:
