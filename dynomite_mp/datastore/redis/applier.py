@@ -24,6 +24,7 @@ from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
 from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewrites
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.merge import name_of
+from dynomite_mp.datastore.redis.renames import copies_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import HEADS, TOO_LONG, Full, Rejected, Transactions, trouble
@@ -37,6 +38,7 @@ from dynomite_mp.protocol.log.entries import (
     ORIGIN,
     OVERWRITE,
     RELOAD,
+    REPLAY,
     WRITES,
     Entry,
     Write,
@@ -238,12 +240,15 @@ def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
 
 def _replaces(write: Write) -> bool:
     """Whether the write's keys end the same whatever they held before."""
+    if write[KIND] == REPLAY:  # a repeated SET may keep the deadline
+        return name_of(write) in (b"restore", b"unlink")
     return write[KIND] == OVERWRITE and REPLACING.match(write[COMMAND]) is not None
 
 
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     """A write that failed makes its keys dirty, and so does one that has read or moved a dirty key."""
     kind, _, keys, _, expected, _ = write
+    moves_missing_key = applied.partial and copies_key(write) and keys[0] in applied.partial
     if is_error(reply):
         applied.refusal = trouble(reply).detail
         if not keys and emptied_by(write) and reply != error_line("few_databases"):
@@ -263,5 +268,7 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     elif applied.partial and len(keys) > 1 and expected in (b"", reply) and name_of(write) != b"pfmerge":
         targets = [part[KEYS][0] for part in by_key(write)]  # they no longer have their former deadlines
         applied.partial = [one for one in applied.partial if one not in targets]
+    if moves_missing_key:
+        applied.partial += keys  # the target has inherited the deadline
     for key in keys:
         applied.dirty.setdefault(key, seq)

@@ -430,8 +430,7 @@ class LocalCopy:
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
-        has_more_dirty = applied.dirty and not applied.dirty.keys() <= self.dirty.keys()
-        if has_more_dirty or applied.replaced or applied.is_torn or applied.partial:
+        if applied.replaced or applied.is_torn or applied.partial or not applied.dirty.keys() <= self.dirty.keys():
             self.refusal = applied.refusal or self.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in _lowest_first(applied.dirty).items():

@@ -809,7 +809,7 @@ class Replica(Jobs):
                 if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
-                    self._tasks.append(self._report_missing_values(commit[SEQ]))
+                    self._tasks.append(self._report_missing_values(self.copy.log.last))  # `commit` lags behind replies
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
