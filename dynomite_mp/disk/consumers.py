@@ -7,7 +7,7 @@ These commands describe the state at the end of a batch. So it is safe to make t
 The journal gets the whole stream instead if they would be too many, or if a delivered entry is deleted by then.
 """
 
-import time
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -21,6 +21,9 @@ from dynomite_mp.protocol.redis.requests import integer_of, request
 
 NEW_ENTRIES: Final = b">"
 LISTED_MOST: Final = 5000  # pending entries of one stream in one batch
+TIME: Final = request("TIME")  # Redis 7.0 counts idle times by the running clock, also in a transaction
+CLOCK_ERROR_MS: Final = 5  # the server caches its time
+CLAIM: Final = re.compile(rb"\nXCLAIM\r\n\$(\d{1,9})\r\n")
 
 Ask = Callable[[Sequence[bytes]], list[bytes]]
 
@@ -49,13 +52,15 @@ def consumers_in(command: str, database: int, words: Sequence[bytes]) -> list[Co
 
 
 def states_of(
-    bench: Workbench, consumers: Sequence[Consumer], database: int, logged: bytes, at_ms: int | None, began_ms: int
-) -> tuple[dict[Name, bytes], set[Name]]:
+    bench: Workbench, consumers: Sequence[Consumer], database: int, logged: bytes, at_ms: int | None, began_ms: int,
+    note_step: Callable[[int], None],
+) -> tuple[dict[Name, bytes], set[Name]]:  # fmt: skip
     """Return the commands for each stream, and the streams that are needed whole.
 
     `logged` is the batch's log, which begins in `database`.
     """
-    found, claims = dict.fromkeys(consumers), logged.count(b"\nXCLAIM\r")  # a claim can push an entry out of COUNT
+    found = dict.fromkeys(consumers)
+    claims = Counter(logged[one.end() : one.end() + int(one[1])] for one in CLAIM.finditer(logged))
     for source, target in carried(database, logged):
         found |= {one._replace(stream=target): None for one in found if one.stream == source}
     states, whole, counts = dict[Name, list[bytes]](), set[Name](), Counter[Name]()
@@ -65,14 +70,17 @@ def states_of(
         commands = _creation(ask, key, group, name)
         if commands and after_id != NEW_ENTRIES and stream not in whole:
             room = LISTED_MOST - counts[stream]
-            (listed,) = ask([request(b"XPENDING", key, group, b"(" + after_id, b"+", min(most + claims, room), name)])
+            count = min(most + claims[key], room)  # a later claim can push an entry out of COUNT
+            listed, clock = ask([request(b"XPENDING", key, group, b"(" + after_id, b"+", count, name), TIME])
             pending = [] if is_error(listed) else elements_of(listed)
             counts[stream] += len(pending)
-            now_ms = time.time_ns() // 10**6  # Redis 7.0 counts idle times by the running clock
+            seconds, us = (int(text_of(one)) for one in elements_of(clock))
+            now_ms = seconds * 1000 + us // 1000
             deliveries = _deliveries(ask, key, group, pending, began_ms, now_ms) if len(pending) < room else None
             if deliveries is None:
                 whole.add(stream)
             commands += deliveries or ()
+        note_step(len(commands))
         if (expiry := bench.written()) or commands:
             states.setdefault(stream, []).extend((SELECT[own_database], *commands, expiry))
     return {stream: b"".join(commands) for stream, commands in states.items()}, whole
@@ -90,12 +98,12 @@ def _deliveries(
     ask: Ask, key: bytes, group: bytes, pending: Sequence[bytes], began_ms: int, now_ms: int
 ) -> list[bytes] | None:
     """Return None if the batch has delivered an entry that is deleted. XCLAIM would drop it from the pending list."""
-    rows, commands = list(map(elements_of, pending)), []
-    entries = ask([request(b"XRANGE", key, text_of(id_), text_of(id_)) for id_, *_ in rows])
-    for (id_, name, idle_ms, count), entry in zip(rows, entries, strict=True):
-        if entry.startswith(b"*1"):
-            delivery = b"TIME", now_ms - int(idle_ms[1:]), b"RETRYCOUNT", int(count[1:])
-            commands.append(request(b"XCLAIM", key, group, text_of(name), 0, text_of(id_), *delivery, b"JUSTID"))
-        elif now_ms - int(idle_ms[1:]) >= began_ms:
-            return None
-    return commands
+    rows = [(id_, name, now_ms - int(idle_ms[1:]), count) for id_, name, idle_ms, count in map(elements_of, pending)]
+    claims = {
+        text_of(id_): (text_of(name), 0, text_of(id_), b"TIME", delivered_ms, b"RETRYCOUNT", int(count[1:]), b"JUSTID")
+        for id_, name, delivered_ms, count in rows
+        if delivered_ms >= began_ms - CLOCK_ERROR_MS
+    }
+    if claims and b"*0\r\n" in ask([request(b"XRANGE", key, id_, id_) for id_ in claims]):
+        return None
+    return [request(b"XCLAIM", key, group, *claim) for claim in claims.values()]

@@ -171,8 +171,9 @@ class Loans:
         if commands := self._bench.written():
             self._note(database, going, commands, at_ms)
         if self.consumers:
-            self.large_values.note(sum(map(len, said)))
-            states, whole = states_of(self._bench, self.consumers, database, commands, at_ms, self._records.now_ms)
+            (note := self.large_values.note)(sum(map(len, said)))
+            began_ms = self._records.now_ms
+            states, whole = states_of(self._bench, self.consumers, database, commands, at_ms, began_ms, note)
             for name, state in states.items():
                 self._journal(database, [name], state, is_watched=False)
             self._journal_values(whole, at_ms)
