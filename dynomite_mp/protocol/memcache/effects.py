@@ -41,7 +41,7 @@ def effect_of_probe(words: Words, reply: bytes, probed: bytes, now_ms: int) -> b
 def repetition_of(words: Words, reply: bytes) -> bytes:
     """Return the effect of append, incr and the like under fan-out, which has no probes: the same command.
 
-    Only the primary can check a cas id, so the others get none. A replica without room must delete its item.
+    Only the primary can check a cas id, so the others get none.
     """
     if _is_unchanged(words, reply):
         return b""
@@ -53,7 +53,8 @@ def repetition_of(words: Words, reply: bytes) -> bytes:
 
 
 def _is_unchanged(words: Words, reply: bytes) -> bool:
-    return reply.startswith(UNCHANGED) or (reply.startswith(FAILED) and is_conditional(words[2]))
+    keeps_item = reply.startswith(FAILED) and (is_conditional(words[2]) or not words[2].startswith(b"m"))
+    return keeps_item or reply.startswith(UNCHANGED)
 
 
 def _flags(line: bytes, first: int = 2) -> dict[bytes, bytes]:
