@@ -38,7 +38,6 @@ from dynomite_mp.protocol.log.entries import (
     ORIGIN,
     OVERWRITE,
     RELOAD,
-    REPLAY,
     WRITES,
     Entry,
     Write,
@@ -240,8 +239,6 @@ def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
 
 def _replaces(write: Write) -> bool:
     """Whether the write's keys end the same whatever they held before."""
-    if write[KIND] == REPLAY:  # a repeated SET may keep the deadline
-        return name_of(write) in (b"restore", b"unlink")
     return write[KIND] == OVERWRITE and REPLACING.match(write[COMMAND]) is not None
 
 

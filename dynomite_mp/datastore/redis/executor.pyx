@@ -36,7 +36,7 @@ from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
-from dynomite_mp.datastore.redis.unknown_effects import derived_from, outliving_sources, with_values, written_by
+from dynomite_mp.datastore.redis.unknown_effects import derived_from, with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.function_scripts import functions_in
@@ -173,8 +173,6 @@ cdef class RedisExecutor:
                 entry.executed.keys, [plan.writes for plan in plans], entry.ended_ms)
         if entry.has_unknown:
             yield from self._add_values(plans, clock_ms())
-        if self.effects.has_computed:
-            yield from self._add_results(plans, dict(entry.executed.present.items()), clock_ms())
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
             checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
             [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
@@ -218,13 +216,6 @@ cdef class RedisExecutor:
         for plan, writes in zip(plans, (yield from with_values(operations, are_merged, self.values, now_ms))):
             earlier, plan.writes = plan.writes, as_writes(writes)
             move_attempts(plan, earlier, plan.writes)
-
-    def _add_results(self, list plans, deadlines, now_ms):
-        cdef Plan plan
-        self.effects.has_computed, written = False, [plan.writes for plan in plans if plan.writes.count]
-        if keys := sorted(filter(self.owns, outliving_sources(deadlines, written))):
-            values = yield from self.values(keys, False, now_ms)
-            written.pop().extend([(REPLAY, *one[1:]) for one in values])
 
     def _store_again(self, list plans, record, now_ms):
         """Write the values of the keys that may be mislogged, here and at the followers."""

@@ -55,7 +55,6 @@ WRITTEN_KEYS: Final = {
     ),
 }  # fmt: skip
 """The commands that only read some of their keys, each with the keys that it writes."""
-COMPUTING: Final = frozenset(WRITTEN_KEYS) - {b"copy"}
 RULES: Final = {
     "overwrite": "The latest wins. Later writes of other kinds are applied on top of it, and earlier ones are dropped.",
     "create": "The earliest creates the value. The others have no effect, so increments on both sides survive.",

@@ -14,14 +14,12 @@ The checks of an entry do not follow a key through a SWAPDB. So an entry with on
 writes name in the swapped databases, under each name that they can have there, and behind the last SWAPDB.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis import key_conflicts  # not by name: the compiled executor imports this module
-from dynomite_mp.datastore.redis.merge import COMPUTING, name_of
-from dynomite_mp.datastore.redis.renames import copies_key
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, DEADLINE, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
@@ -37,23 +35,6 @@ def derived_from(keys: set[bytes], operations: Sequence[Sequence[Write]]) -> set
     for write in (write for writes in operations for write in writes) if keys else ():
         if not found.isdisjoint(write[KEYS]):
             found.update(written_by(write))
-    return found
-
-
-def outliving_sources(deadlines: Mapping[bytes, int], operations: Sequence[Sequence[Write]]) -> set[bytes]:
-    """Return the keys that are computed from a key with a deadline, and do not inherit it.
-
-    A replica may repeat the command after that deadline, so the entry needs their values too.
-    """
-    expiring, found = {key for key, deadline in deadlines.items() if deadline > 0}, set[bytes]()
-    for write in (write for writes in operations for write in writes if write[KIND] != CANCELLED):
-        keys = write[KEYS]
-        if write[DEADLINE] > 0 or (copies_key(write) and keys[0] in expiring):
-            expiring.update(keys)
-        if len(keys) > 1 and write[COMMAND]:
-            is_computed = name_of(write) in COMPUTING and not expiring.isdisjoint(keys)
-            if is_computed or not found.isdisjoint(keys):
-                found.update(part[KEYS][0] for part in key_conflicts.by_key(write) if part[KIND] == RELOAD)
     return found
 
 

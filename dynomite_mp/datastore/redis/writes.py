@@ -15,7 +15,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.redis.calls import Calls
-from dynomite_mp.datastore.redis.merge import COMPUTING, FLOAT_STEP_AT
+from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import add_blind, in_order, joining, simple_writes
 from dynomite_mp.datastore.redis.split_reads import split_by_key
 from dynomite_mp.datastore.redis.steps import split_name
@@ -169,8 +169,6 @@ class Effects:
         self.streams = StreamState(creates_consumers)
         self.now_ms = 0
         """When the current transaction began."""
-        self.has_computed = False
-        """The transaction has a command such as SUNIONSTORE."""
         self.mislogged: set[bytes] = set()
         """The keys of its writes that a restart of the datastore could lose."""
 
@@ -186,7 +184,6 @@ class Effects:
         if row.name == "xreadgroup" and group_claims.is_ambiguous(words, reply):
             return [(RELOAD, database, tuple(dict.fromkeys(keys_of(row, words, command, database))), b"", b"", 0)]
         writes = writes_of(database, row, words, command, reply)
-        self.has_computed |= words[0].lower() in COMPUTING
         if writes and _has_risky_form(row, words) and may_be_mislogged(words):
             keys = keys_of(row, words, command, database)
             self.mislogged.update(keys[1:] if row.name == "sort" else keys)

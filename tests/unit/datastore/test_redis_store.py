@@ -253,25 +253,17 @@ def test_an_expired_key_takes_no_other_value_with_it(replica, text, removed, was
     assert replica.other.call("SMEMBERS", "a" if removed else "b") == [b"kept"]
 
 
-@pytest.mark.parametrize(
-    ("text", "key", "members"),
-    [
-        ("SINTERSTORE keep keep day", "keep", [b"a"]),
-        ("RENAME day other; SINTERSTORE new keep other; RENAME new last", "last", [b"a"]),
-        ("SADD day c; RENAME day keep", "keep", []),
-        ("COPY day keep REPLACE", "keep", []),
-    ],
-)
-def test_an_entry_has_the_same_result_after_a_deadline_of_its_sources(replica, text, key, members):
+@pytest.mark.parametrize("text", ["SADD day c; RENAME day keep", "RENAME day keep", "COPY day keep REPLACE"])
+def test_the_target_of_a_rename_or_copy_expires_with_its_source(replica, text):
     for words in ("SADD keep a b", "SADD day a", "EXPIRE day 100"):
         replica.other.call(*words.split())
     executor = replica.store.executor()
     works = [executor.prepare(request(*one.split()), 2, 0) for one in text.split(";")]
     executed = replica.run(executor.run(works, b"next", lambda: 0))
-    for words in ("DEL keep day other last", "SADD keep a b"):
+    for words in ("DEL keep day", "SADD keep a b"):
         replica.other.call(*words.split())
     operations = [(7, 1, 0, None, work.writes, 0) for work in works]
     entry = Entry(1, 1, 0, operations, executed.keys, executed.present, executed.absent)
     applied = replica.run(replica.store.apply([entry], (), b"last", False))
     replica.run(replica.store.save(b"last", applied.partial))
-    assert replica.other.call("SMEMBERS", key) == members
+    assert replica.other.call("EXISTS", "keep") == 0
