@@ -806,7 +806,8 @@ class Replica(Jobs):
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 commit = max(status.commit for status in (own, *votes.values()))
-                if commit > max(own.position, own.reach) and not self._env.limits.is_cache:
+                is_behind = commit > max(own.position, own.reach) or self._may_predate_shard(own)
+                if is_behind and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
                     self._tasks.append(self._report_missing_values(self.copy.log.last))  # `commit` lags behind replies
@@ -831,6 +832,10 @@ class Replica(Jobs):
         """Of an election's winner. A log that a change of the topology has prepared never starts without a position."""
         is_empty = own.position == START and not (own.is_dirty or own.remains) and own.contents != Contents.UNKNOWN
         return is_empty and has_generation(self._env.me) and not (self._env.remote or self._env.limits.is_cache)
+
+    def _may_predate_shard(self, own: Status) -> bool:
+        """Keys without a position may be from before the topology change. Another datacenter would replace them."""
+        return bool(own.remains) and has_generation(self._env.me) and not self._env.remote
 
     def _report_missing_values(self, commit: int) -> Job[None]:
         if (yield from misses_values(self.copy, commit, self._host.commands, self._env.wall_ms())):

@@ -156,7 +156,7 @@ class LocalSteps:
     def note_missed_switch(self, after: ClusterMap, me: str) -> bool:
         """To be called before that later generation of its map is stored. Returns whether this node may have
         acknowledged writes since the switch that another datacenter can merge. Raises OSError."""
-        is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_merged, self._replicas))
+        is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
         if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
             return False
         disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]

@@ -131,8 +131,11 @@ def last_clock(replicas: Iterable[Replica]) -> int:
     return max((entry_of(one).clock for own in replicas for one in own.copy.log.read(own.copy.log.last, 0)), default=0)
 
 
-def has_merged(replica: Replica) -> bool:
-    """Whether its log has followed another datacenter, which a log that a new disk has begun alone has not."""
+def has_met_others(replica: Replica) -> bool:
+    """Whether its log has committed with another rack, or followed another datacenter. A new disk can begin a log
+    alone, which shows nothing about its keys."""
+    if replica.copy.ballot.log_id and len(replica.shard.members) > 1:
+        return True
     entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
     return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
 

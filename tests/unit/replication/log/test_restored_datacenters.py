@@ -31,9 +31,9 @@ def settle(world):
     return racks()[0]
 
 
-def changed(*remote):
+def changed(*remote, racks=1):
     """Return a world whose first datacenter has grown, and the copies that were made before the last writes."""
-    world = MovingWorld(1, 1, remote=remote, delay_ms=10)
+    world = MovingWorld(1, racks, remote=remote, delay_ms=10)
     world.start()
     settle(world)
     first = world.members[0]
@@ -281,3 +281,17 @@ def test_an_empty_replica_serves_if_no_other_datacenter_runs_and_then_keeps_its_
     start(away)
     world.run(3)
     assert ask(first, "INCR", "added") == 2
+
+
+@pytest.mark.parametrize(("count", "with_files"), [(1, True), (2, True), (3, True), (3, False)])
+def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_files):
+    world, copies = changed(racks=3)
+    restored = list(copies)[-count:]
+    for machine in restored:
+        machine.kill()
+        machine.stop_store()
+    world.run(0.1)
+    start(restored, copies, with_files=with_files, with_position=True)
+    is_current = settle(world) == expected(changed=b"new")
+    ballots = [replica.copy.ballot for one in world.members for replica in one.node.replicas.values()]
+    assert (is_current, any(one.has_lost_writes for one in ballots)) == (count < 3, count == 3)
