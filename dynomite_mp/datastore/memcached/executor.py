@@ -370,7 +370,8 @@ def _writes_of(
     if name in OVERWRITES:
         if reply.startswith((b"CLIENT_ERROR", b"ERROR")):
             return [], ()
-        command = deletion(key) if name == b"mc:md" and step.may_copy else step.command
+        is_deletion = name == b"mc:md" and (step.kind is None or step.may_copy)  # the log takes an md for a miss
+        command = deletion(key) if is_deletion else step.command
         return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
     if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
         return _touches(words, reply)
