@@ -245,7 +245,7 @@ def _replaces(write: Write) -> bool:
 def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
     """A write that failed makes its keys dirty, and so does one that has read or moved a dirty key."""
     kind, _, keys, _, expected, _ = write
-    moves_missing_key = applied.partial and copies_key(write) and keys[0] in applied.partial
+    moves_missing_key = bool(applied.partial) and copies_key(write) and keys[0] in applied.partial
     if is_error(reply):
         applied.refusal = trouble(reply).detail
         if not keys and emptied_by(write) and reply != error_line("few_databases"):
@@ -266,6 +266,7 @@ def _note_reply(applied: Applied, write: Write, seq: int, reply: bytes) -> None:
         targets = [part[KEYS][0] for part in by_key(write)]  # they no longer have their former deadlines
         applied.partial = [one for one in applied.partial if one not in targets]
     if moves_missing_key:
-        applied.partial += keys  # the target has inherited the deadline
+        left = [one for one in applied.partial if one != keys[0] or name_of(write) == b"copy"]
+        applied.partial = [*left, keys[1]]  # the target has inherited the deadline
     for key in keys:
         applied.dirty.setdefault(key, seq)
