@@ -206,6 +206,8 @@ class Status(NamedTuple):
     """Its datastore evicts, or may still lack keys that were evicted. None: unknown, as of a node of 0.3.0."""
     terms: Sequence[tuple[int, int]] = ()
     """Of a leader: the last terms of its log with their first entries, its own included."""
+    may_predate_shard: bool = False
+    """Its keys have no position, and may be from any time before the topology change that has made the shard."""
 
     @property
     def role(self) -> Role:

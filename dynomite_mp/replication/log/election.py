@@ -149,7 +149,8 @@ def best(voters: Mapping[str, Status]) -> list[str]:
 def newer(own: Status, voters: Mapping[str, Status]) -> list[str]:
     """Return the replicas without a position whose keys may be newer. A sync from `own` would destroy those."""
     reach = max(own.reach, own.position)
-    return [one for one, status in voters.items() if status.is_open and status.remains and status.reach > reach]
+    rivals = {one: status for one, status in voters.items() if status.is_open and status.remains and status is not own}
+    return [one for one, it in rivals.items() if it.reach > reach or (own.may_predate_shard and it.may_predate_shard)]
 
 
 def _holding(status: Status) -> tuple[object, ...]:

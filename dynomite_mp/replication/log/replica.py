@@ -129,7 +129,7 @@ class Replica(Jobs):
             remains=copy.remains, reach=copy.reach, sync=self._copier.progress if self._needs_sync else 0,
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
-            may_have_evicted=ballot.may_have_evicted or self._evicts,
+            may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
         )  # fmt: skip
         if self._awaits_former_datastore:
             return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
@@ -806,7 +806,7 @@ class Replica(Jobs):
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 commit = max(status.commit for status in (own, *votes.values()))
-                is_behind = commit > max(own.position, own.reach) or self._may_predate_shard(own)
+                is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
                 if is_behind and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
@@ -833,9 +833,11 @@ class Replica(Jobs):
         is_empty = own.position == START and not (own.is_dirty or own.remains) and own.contents != Contents.UNKNOWN
         return is_empty and has_generation(self._env.me) and not (self._env.remote or self._env.limits.is_cache)
 
-    def _may_predate_shard(self, own: Status) -> bool:
-        """Keys without a position may be from before the topology change. Another datacenter would replace them."""
-        return bool(own.remains) and has_generation(self._env.me) and not self._env.remote
+    @property
+    def _may_predate_shard(self) -> bool:
+        """See Status. Another datacenter would replace those keys."""
+        env = self._env
+        return bool(self.copy.remains) and has_generation(env.me) and not (env.remote or env.limits.is_cache)
 
     def _report_missing_values(self, commit: int) -> Job[None]:
         if (yield from misses_values(self.copy, commit, self._host.commands, self._env.wall_ms())):

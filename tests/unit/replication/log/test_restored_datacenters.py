@@ -283,6 +283,26 @@ def test_an_empty_replica_serves_if_no_other_datacenter_runs_and_then_keeps_its_
     assert ask(first, "INCR", "added") == 2
 
 
+def choose(world, machine):
+    """Only an operator knows which of several old copies is the newest."""
+    world.run(6)
+    (stuck,) = [one for one in machine.node.replicas.values() if one.diagnosis()]
+    assert len(stuck.diagnosis().choices) == 3
+    stuck.decide(leader=stuck.diagnosis().choices[0].leader)
+
+
+def test_one_datacenter_keeps_the_writes_from_before_it_learns_the_map():
+    world, copies = changed(racks=3)
+    added = [one for one in stop(world, "dc1") if one not in copies]
+    start(copies, copies, with_position=True)
+    world.run(3)
+    for key in expected(count=0):
+        assert ask(next(iter(copies)), "INCR", key.decode(), level="DC_QUORUM") == 1
+    start(added)
+    choose(world, next(iter(copies)))
+    assert settle(world).items() >= expected(count=b"1").items()
+
+
 @pytest.mark.parametrize(("count", "with_files"), [(1, True), (2, True), (3, True), (3, False)])
 def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_files):
     world, copies = changed(racks=3)
@@ -292,6 +312,8 @@ def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_
         machine.stop_store()
     world.run(0.1)
     start(restored, copies, with_files=with_files, with_position=True)
+    if count == 3:
+        choose(world, restored[0])
     is_current = settle(world) == expected(changed=b"new")
     ballots = [replica.copy.ballot for one in world.members for replica in one.node.replicas.values()]
     assert (is_current, any(one.has_lost_writes for one in ballots)) == (count < 3, count == 3)
