@@ -64,7 +64,7 @@ class ItemConflicts:
 
     def _reset(self) -> None:
         self._last = self._replaced = self._expiry_set = self._stored = NEVER
-        self._is_written = self._is_added = self._is_deleted = False
+        self._is_written = self._is_added = self._is_deleted = self._is_stale = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
         self._has_earlier_increment = False  # of the other side, on top of that item
         self._add = b""  # the command of that item, while it is an add that may be replayed
@@ -87,6 +87,7 @@ class ItemConflicts:
             return
         self._last, self._is_written = max(self._last, timestamp), True
         if name in MARKS:
+            self._is_stale |= name == b"mc:md.led"
             if _changes_expiry(words):
                 self._expiry_set = max(self._expiry_set, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
@@ -128,8 +129,9 @@ class ItemConflicts:
         return self._is_added and timestamp < self._stored and may_lose
 
     def _outdates_sender(self, change: Words) -> bool:
-        """Tell whether the sender's item lacks a value or an expiry time of this side, even after the change."""
-        return self._is_stored or (self._is_written and self._expiry_set != NEVER and not _changes_expiry(change))
+        """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
+        misses_expiry = self._expiry_set != NEVER and not _changes_expiry(change)
+        return self._is_stored or (self._is_written and (self._is_stale or misses_expiry))
 
     def outdate(self, timestamp: int, write: Write) -> None:
         _, _, keys, command, increment, _ = write

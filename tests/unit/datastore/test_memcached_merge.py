@@ -1,7 +1,7 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
-from dynomite_mp.datastore.memcached.merge import ItemConflicts
-from dynomite_mp.protocol.log.entries import COMMAND, CREATE, MODIFY, OVERWRITE
+from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
+from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
 from dynomite_mp.protocol.redis.requests import request
 
@@ -38,3 +38,9 @@ def test_a_replayed_add_lives_until_its_renewal_is_replayed():
     rules.note(EARLIER, write(OVERWRITE, item(0)), True)
     merged = rules.merge(EARLIER + 1, touch(ADDED_S - 1), 0, 0)
     assert [one[COMMAND] for one in merged] == [put(b"k", None), item(0), renewal[COMMAND]]
+
+
+def test_a_touch_does_not_bring_back_an_item_that_has_expired_as_stale():
+    rules = ItemConflicts()
+    rules.note(EARLIER, write(MODIFY, request(b"mc:md.led", b"k", b"md k I T%d\r\n" % (ADDED_S + 1))), False)
+    assert [one[EXPECTED] for one in rules.merge(ADDED, touch(ADDED_S + 900), 0, 0)] == [NO_COPY]
