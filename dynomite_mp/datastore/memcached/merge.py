@@ -65,6 +65,7 @@ class ItemConflicts:
     def _reset(self) -> None:
         self._last = self._replaced = self._expiry_set = self._stored = NEVER
         self._is_written = self._is_added = self._is_deleted = self._is_stale = False
+        self._incremented = self._sender_changed = self._sender_stored = NEVER
         self._is_stored = False  # no merged write has replaced this side's last whole item
         self._has_earlier_increment = False  # of the other side, on top of that item
         self._add = b""  # the command of that item, while it is an add that may be replayed
@@ -92,6 +93,7 @@ class ItemConflicts:
                 self._expiry_set = max(self._expiry_set, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
         elif increment:
+            self._incremented = max(self._incremented, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, increment, b"", 0)))
         else:
             self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
@@ -176,7 +178,9 @@ class ItemConflicts:
         return is_miss(write) or words_in(write[COMMAND])[0] == b"mc:delete"
 
     def merge_value(self, timestamp: int) -> bool:
-        return timestamp > self._last
+        """The item that a merged change has asked for would undo this side's increments. A miss is better."""
+        misses_increments = self._sender_changed != NEVER and self._incremented > self._sender_stored
+        return timestamp > self._last and not misses_increments
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         kind, database, keys, command, increment, _ = write
@@ -184,6 +188,10 @@ class ItemConflicts:
             return []
         words = words_in(command)
         name = words[0]
+        if increment or name in MARKS:
+            self._sender_changed = timestamp
+        elif not is_miss(write):
+            self._sender_stored = timestamp
         if self._precedes_add(timestamp):
             self._sender_expires &= kind != CREATE
             if self._ends_before_add(timestamp, write, words):

@@ -44,3 +44,12 @@ def test_a_touch_does_not_bring_back_an_item_that_has_expired_as_stale():
     rules = ItemConflicts()
     rules.note(EARLIER, write(MODIFY, request(b"mc:md.led", b"k", b"md k I T%d\r\n" % (ADDED_S + 1))), False)
     assert [one[EXPECTED] for one in rules.merge(ADDED, touch(ADDED_S + 900), 0, 0)] == [NO_COPY]
+
+
+def test_the_item_for_a_touch_does_not_undo_an_increment():
+    rules = ItemConflicts()
+    rules.note(EARLIER, write(MODIFY, item(ADDED_S + 1), INCREMENT), False)
+    rules.merge(ADDED, touch(ADDED_S + 900), 0, 0)
+    assert not rules.merge_value(ADDED)
+    rules.merge(ADDED + 1, write(OVERWRITE, item(0)), 0, 0)
+    assert rules.merge_value(ADDED + 1)
