@@ -73,17 +73,6 @@ def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report 
     return best
 
 
-def receivers_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> list[Shard] | None:
-    """Return the shards that are to merge the writes. In a single datacenter, some may keep the restored keys."""
-    layout = cluster_map.layout
-    if len(layout.shards) > 1:
-        receiver = receiver_of(cluster_map, own, reports)
-        return None if receiver is None else list(layout.shards.get(receiver, ()))
-    shards = layout.shards[own]
-    led = [[one.led[shard.name] for one in leaders_of(shard, layout, reports).values()] for shard in shards]
-    return [shard for shard, holdings in zip(shards, led, strict=True) if min(holdings)] if all(led) else None
-
-
 def _origin_of(*names: object) -> int:
     return (1 << 40) + int.from_bytes(blake2b(repr(names).encode(), digest_size=7).digest())
 
@@ -163,10 +152,10 @@ class OldWrites:
                     self._whole[key] = row.timestamp
             yield from self._store.pause()
         for page in entries.pages(0):
-            for entry in (one for one in page if not 0 < one.clock <= switched_us):
+            for entry in (one for one in page if one.clock > switched_us):
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
-                origin = _origin_of(self._datacenter, name, min(entry.term, 0) if entry.clock else entry.term)
-                self._add(origin, entry.clock or entry.seq, entry.operations, entry.present)
+                origin = _origin_of(self._datacenter, name, min(entry.term, 0))
+                self._add(origin, entry.clock, entry.operations, entry.present)
             yield from self._store.pause()
 
     def _add_flush(self, timestamp: int) -> None:
@@ -205,9 +194,10 @@ class OldWrites:
         """Return whether the leaders have all."""
         layout, file = self._map.layout, self._file
         if self._shards is None:
-            self._shards = receivers_of(self._map, self._datacenter, reports) if file.first <= file.last else []
-            if self._shards is None:
+            receiver = receiver_of(self._map, self._datacenter, reports) if file.first <= file.last else ""
+            if receiver is None:
                 return False
+            self._shards = list(layout.shards.get(receiver, ()))
         if self._shards and self.sender.page is None:
             self._next = max(self._next, file.first)
             if self._next > file.last:

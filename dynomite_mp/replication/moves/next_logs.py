@@ -118,9 +118,6 @@ def holding_of(cluster_map: ClusterMap, datacenter: str, replica: Replica) -> Ho
     """Only the first record, and a copy of keys that had it, give a position in the logs that the switch has begun."""
     origins, own = replica.copy.origins, RemoteShard(datacenter, replica.shard).place
     log_id = _log_id(cluster_map._replace(next_generation=cluster_map.generation))
-    if len(cluster_map.layout.shards) == 1:  # a leader with other keys has reported a loss
-        ballot = replica.copy.ballot
-        return Holding.ORIGINAL if ballot.log_id == log_id and not ballot.has_lost_writes else Holding.OTHER_KEYS
     positions = remote_origins(origins).items()
     if not any(last and one == origin_of(place_of(one), log_id, {}) for one, last in positions):
         return Holding.OTHER_KEYS

@@ -291,18 +291,6 @@ def choose(world, machine):
     stuck.decide(leader=stuck.diagnosis().choices[0].leader)
 
 
-def test_one_datacenter_keeps_the_writes_from_before_it_learns_the_map():
-    world, copies = changed(racks=3)
-    added = [one for one in stop(world, "dc1") if one not in copies]
-    start(copies, copies, with_position=True)
-    world.run(3)
-    for key in expected(count=0):
-        assert ask(next(iter(copies)), "INCR", key.decode(), level="DC_QUORUM") == 1
-    start(added)
-    choose(world, next(iter(copies)))
-    assert settle(world).items() >= expected(count=b"1").items()
-
-
 @pytest.mark.parametrize(("count", "with_files"), [(1, True), (2, True), (3, True), (3, False)])
 def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_files):
     world, copies = changed(racks=3)
