@@ -31,7 +31,7 @@ from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import NO_COPY
+from dynomite_mp.datastore.memcached.merge import NO_COPY, only_renews
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
@@ -44,6 +44,7 @@ from dynomite_mp.datastore.memcached.writes import (
     flags_in,
     keys_in,
     miss,
+    missed_change,
 )
 from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
@@ -223,7 +224,8 @@ class MemcacheExecutor:
                 if missing:
                     _note_missing(missing, executed)
                     if not step.may_copy:
-                        made = [*map(miss, missing), *made]
+                        is_change = step.kind is None and not only_renews(step.words, now_ms * 1000)
+                        made = [*map(missed_change if is_change else miss, missing), *made]
                     elif step.kind == MODIFY and not made:
                         work.failed = [*work.failed, *missing]
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):

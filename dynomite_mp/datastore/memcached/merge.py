@@ -4,7 +4,7 @@
     increment              all are added, unless the leader's side replaced the item later
     add                    if both sides added the item, the leader's stays, so that the increments of both count
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
-    miss                   deletes the item, unless the leader's side has written it too
+    miss                   deletes the item, unless the leader's side has written it too; a missed change ignores marks
 
 An add of the leader's side also wins over an earlier deletion, expiry or stale mark. An earlier whole item
 replaces the added one, because it would have made the add fail. If the other side's item was deleted or had expired
@@ -29,6 +29,7 @@ from dynomite_mp.datastore.memcached.writes import (
     flags_in,
     flushed_miss,
     is_miss,
+    missed_change,
     stored_item,
 )
 from dynomite_mp.protocol.log.entries import (
@@ -37,6 +38,7 @@ from dynomite_mp.protocol.log.entries import (
     CREATE,
     EXPECT,
     EXPECTED,
+    KEYS,
     KIND,
     MODIFY,
     OVERWRITE,
@@ -49,6 +51,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 NEVER: Final = -1
 COUNTING: Final = (b"*3\r\n$7\r\nmc:incr", b"*3\r\n$7\r\nmc:decr")
+GATS: Final = (b"mc:gat", b"mc:gats")
 ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")
 NO_COPY: Final = b"no copy"
 """In the fifth field of a merged change: the sender's item is outdated. In that of a miss: it is logged as a miss, and
@@ -66,6 +69,7 @@ class ItemConflicts:
         self._last = self._replaced = self._expiry_set = self._stored = NEVER
         self._is_written = self._is_added = self._is_deleted = self._is_stale = False
         self._incremented = self._sender_changed = self._sender_stored = NEVER
+        self._has_missed_change = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
         self._has_earlier_increment = False  # of the other side, on top of that item
         self._add = b""  # the command of that item, while it is an add that may be replayed
@@ -77,6 +81,7 @@ class ItemConflicts:
         self._outlives_flush = DELAYED_FLUSH in keys
         if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
+            self._has_missed_change |= _is_missed_change(write)
             if command == flushed_miss(keys[0]):
                 self._reset()
         if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
@@ -143,6 +148,8 @@ class ItemConflicts:
                 self._is_written &= self._last >= timestamp
                 self._add = b""
             return
+        if self._has_missed_change and not is_miss(write):  # a new value wins over that miss
+            self._has_missed_change = words_in(command)[0] in MARKS
         if timestamp >= self._stored:
             self._add = b""
         elif self._precedes_add(timestamp) and words_in(command)[0] == b"mc:delete":  # the add is replayed after it
@@ -197,8 +204,12 @@ class ItemConflicts:
             if self._ends_before_add(timestamp, write, words):
                 self._sender_expires = True
                 return self._restore_add(timestamp, database, keys)
-        if is_miss(write) and self._is_written:
+        has_new_value = self._is_stored or self._incremented != NEVER
+        if is_miss(write) and self._is_written and (has_new_value or not _is_missed_change(write)):
             return []
+        if is_miss(write):  # a repeated mark would find no item
+            self.outdate(timestamp, write)
+            return [write]
         if kind == CREATE and self._is_added:  # the leader's item may have expired
             added = addition(command) if timestamp > self._last else None
             return [(CREATE, database, keys, added, b"", 0)] if added else []
@@ -208,7 +219,8 @@ class ItemConflicts:
             is_outdated = self._expiry_set > timestamp and name != b"mc:md.led"
             if is_outdated or self._is_deleted:
                 return []
-            return [(kind, database, keys, command, NO_COPY, 0) if self._outdates_sender(words) else write]
+            may_copy = not (self._has_missed_change or self._outdates_sender(words))
+            return [write if may_copy else (kind, database, keys, command, NO_COPY, 0)]
         self.outdate(timestamp, write)  # the next write may be merged before the log has this one
         if increment:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
@@ -247,10 +259,21 @@ def _increment_in(write: Write) -> bytes:
     return write[COMMAND] if write[KIND] == REPLAY else write[EXPECTED]
 
 
+def only_renews(words: Words, now_us: int) -> bool:
+    """Tell whether a client's command leaves the value of its item valid."""
+    return words[0] in (b"mc:touch", b"mc:mg.led", *GATS) and not _expires_by(words, now_us)
+
+
+def _is_missed_change(write: Write) -> bool:
+    return write[COMMAND] == missed_change(write[KEYS][0])[COMMAND]
+
+
 def _expires_by(words: Words, timestamp: int) -> bool:
     """Tell whether the command gives its item an expiry time that has passed at the timestamp."""
     if words[0] in (b"mc:set", b"mc:touch"):
         expiry = [word for word in words[2].split(b" ") if word][3 if words[0] == b"mc:set" else 2].strip()
+    elif words[0] in GATS:
+        expiry = words[-1]
     else:
         expiry = next((flag[1:] for flag in flags_in(words) if flag.startswith(b"T")), b"")
     return expiry.removeprefix(b"-").isdigit() and 0 != int(expiry) * 1_000_000 <= timestamp

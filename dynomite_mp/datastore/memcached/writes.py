@@ -83,6 +83,11 @@ def miss(key: bytes) -> Write:
     return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key)), b"", 0
 
 
+def missed_change(key: bytes) -> Write:
+    """Return the miss of a command that would have changed or ended the value. A renewal does not undo this one."""
+    return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"Ochange")), b"", 0
+
+
 def flushed_miss(key: bytes) -> bytes:
     """Return the command of a miss which says that a flush has undone this side's writes of the key."""
     return request(b"mc:md", key, line_of(b"md", key, b"Oflush"))

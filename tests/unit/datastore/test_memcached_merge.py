@@ -1,6 +1,7 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
+from dynomite_mp.datastore.memcached.writes import miss, missed_change
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
 from dynomite_mp.protocol.redis.requests import request
@@ -53,3 +54,12 @@ def test_the_item_for_a_touch_does_not_undo_an_increment():
     assert not rules.merge_value(ADDED)
     rules.merge(ADDED + 1, write(OVERWRITE, item(0)), 0, 0)
     assert rules.merge_value(ADDED + 1)
+
+
+def test_a_renewal_keeps_no_value_that_the_other_side_has_tried_to_change():
+    renewed, evicted, renewal = ItemConflicts(), ItemConflicts(), touch(ADDED_S + 900)
+    renewed.note(ADDED, renewal, False)
+    assert renewed.merge(EARLIER, miss(b"k"), 0, 0) == []
+    assert renewed.merge(EARLIER, missed_change(b"k"), 0, 0)[0] == missed_change(b"k")
+    evicted.note(EARLIER, missed_change(b"k"), False)
+    assert [one[EXPECTED] for one in evicted.merge(ADDED, renewal, 0, 0)] == [NO_COPY]
