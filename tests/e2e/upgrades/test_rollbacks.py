@@ -8,7 +8,16 @@ import pytest
 
 from tests.kit.cluster import LAYOUTS, is_in_sync
 from tests.kit.nodes import wait_for
-from tests.kit.releases import LAST, LAST_WITH_FANOUT, earlier_cluster, install, install_current, is_ready, program
+from tests.kit.releases import (
+    LAST,
+    LAST_WITH_FANOUT,
+    LEADS_TEXT,
+    earlier_cluster,
+    install,
+    install_current,
+    is_ready,
+    program,
+)
 from tests.kit.scenarios.rolling_upgrade import SETTINGS, Ledger
 from tests.kit.transfers import succeeds
 
@@ -55,10 +64,14 @@ def test_a_pinned_cluster_goes_back_to_fan_out_with_its_data(upgraded):
     with earlier_cluster(LAST_WITH_FANOUT, LAYOUTS["1x3"], **SETTINGS) as cluster:
         ledger = upgrade_under_writes(cluster, cluster.nodes[:upgraded], replication="fanout")
         wait_for(lambda: all(map(has_no_waiting_writes, cluster.nodes)), 60, "the hints", poll_s=1)
+        ledger.wait_equal(cluster)
         for node in cluster.nodes:
             node.stop()
             node.conf.pop("replication", None)
+        before = {node: node.log().count(LEADS_TEXT) for node in cluster.nodes}
         start_all(cluster, LAST_WITH_FANOUT)
+        # Until then, that release writes without a common primary, and its replicas can differ.
+        wait_for(lambda: all(node.log().count(LEADS_TEXT) > count for node, count in before.items()), 60, "primaries")
         assert problems_after_more_writes(cluster, ledger) == []
 
 
