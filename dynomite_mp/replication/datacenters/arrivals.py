@@ -5,6 +5,7 @@ in any order, and that is the end of it. Any others may leave the datacenters wi
 with the latest of those writes is asked for its whole value:
 
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
+    a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
@@ -63,6 +64,7 @@ from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key, sent_value
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
+from dynomite_mp.replication.datacenters.write_times import Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
@@ -73,8 +75,8 @@ WRITES_READ_PER_PAUSE: Final = 5000
 
 SentValue = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
 """See shipper.sent_value."""
-Merged = tuple[Sequence[Write], bytes, int]
-"""The writes of one operation in this shard's log, what it keeps as its reply, and its source."""
+Merged = tuple[Sequence[Write], int, bytes, int]
+"""The writes of one operation in this shard's log, its timestamp, what it keeps as its reply, and its source."""
 
 
 class Arrivals:
@@ -100,26 +102,39 @@ class Arrivals:
     def _now_us(self) -> int:
         return self._merger.now_ms * 1000
 
-    def merge(self, entry: Arrived, writes: Sequence[Write], marks: Mapping[bytes, Marks]) -> Job[list[Merged]]:
+    def merge(self, entry: Arrived, runs: Iterable[Run], marks: Mapping[bytes, Marks]) -> Job[list[Merged]]:
         """`marks` are those of the writes that the window does not have."""
         self._sender = entry
         self._marks.update(marks)
-        merged: list[Write] = []
+        operations: list[Merged] = []
         values: list[Merged] = []
+        for time, writes in runs:
+            entry.time = time
+            yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
+            if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
+                if time != entry.clock and not operations:
+                    operations.append(([], entry.clock, b"", FROM_REMOTE))
+                operations.append((merged, time, b"", FROM_REMOTE))
+        return operations + values
+
+    def _merge_run(
+        self, entry: Arrived, writes: Sequence[Write], values: list[Merged], *, has_marks: bool
+    ) -> list[Write]:
+        """Return the merged writes, and add the whole values that are taken to `values`."""
+        merged: list[Write] = []
         by_key, merge = self._datastore.by_key, self._merger.merge
-        yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
         for whole in writes:
             if whole[KIND] == SENT_VALUE:
                 values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
-            elif marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
+            elif has_marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
                 merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part)]
             elif len(whole[KEYS]) > 1:
                 merged += self._merger.merge_parts(entry, whole, by_key(whole))
             else:
                 merged += merge(entry, whole)
-        return [(merged, b"", FROM_REMOTE), *values] if merged else values
+        return merged
 
     def _is_marked(self, entry: Arrived, key: bytes) -> bool:
         marks, seen = self._marks[key], {**entry.seen, entry.origin: entry.number}
@@ -139,7 +154,7 @@ class Arrivals:
             return []
         self._want(entry, key, entry.place, False)
         unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
-        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.clock for one in unseen)
+        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
         return [] if is_outdated else self._merger.merge(entry, write)
@@ -183,8 +198,9 @@ class Arrivals:
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
-            merged.append((taken if verdict.takes else [], reply, FROM_REMOTE_VALUE))
-        return [(plain, copied_reply(b"", None, Lifetime().packed), FROM_REMOTE_VALUE), *merged] if plain else merged
+            merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
+        reply = copied_reply(b"", None, Lifetime().packed)
+        return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
         ours, (asked, _) = self._marks[key], self._missing.keys.get(key, (0, 0))
@@ -212,7 +228,7 @@ class Arrivals:
             else:
                 taken += own if sync is Sync.REPLACES else self._datastore.if_absent(own)
                 self._values[key], self._merger.expected[key] = sync is not Sync.REPLACES, None
-        return [(taken, pack((entry.seen, Lifetime().packed)), FROM_REMOTE_VALUE)] if taken else []
+        return [(taken, entry.clock, pack((entry.seen, Lifetime().packed)), FROM_REMOTE_VALUE)] if taken else []
 
     def note_missing(self, missing: MissingValues) -> None:
         """Before the transaction, whose record claims the skipped writes."""
@@ -266,7 +282,7 @@ class Arrivals:
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = self._standing(window, unseen, theirs) if unseen else []
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
-        return [(self._repeated(value, standing), pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+        return [(self._repeated(value, standing), entry.clock, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
         """The writes of a whole value, and on top of it those that it lacks."""
@@ -288,7 +304,7 @@ class Arrivals:
         for item in window.items:
             if item.is_write and (write := remembered(item.write))[KIND] in (OVERWRITE, MODIFY):
                 own = kind(write)
-                latest[own] = max(item.clock, latest.get(own, 0))
+                latest[own] = max(item.time if own == OVERWRITTEN else item.clock, latest.get(own, 0))
         later = (item for item in items if item.clock >= latest[OVERWRITTEN])
         kept = [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
         first = value.cleared

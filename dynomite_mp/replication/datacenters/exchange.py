@@ -7,7 +7,7 @@ Invariants:
 - an entry is merged only behind the one before it, or behind a catch-up that has covered that one;
 - an entry is merged behind those of a third datacenter that it had seen, while that one can be reached;
 - the log keeps an entry until every other datacenter's entries show that it has been seen there, or the log is full;
-- an entry's clock is later than that of every entry before it, merged ones included. Last-write-wins uses this clock.
+- an entry's clock is later than that of every entry before it, merged ones included. See write_times.py.
 """
 
 import logging
@@ -56,6 +56,7 @@ from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
+from dynomite_mp.replication.datacenters.write_times import runs_of
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -424,7 +425,7 @@ class Peering:
     ) -> Job[Sequence[Merged]]:
         """`origins` are those of the transaction, and get the state of a sync."""
         number, clock = request.number, request.timestamp
-        writes, present, absent, seen, page, moves = request.payload
+        writes, present, absent, seen, page, moves, *times = request.payload
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
         origins |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): clock}
         self._clock = max(self._clock, clock)
@@ -434,7 +435,7 @@ class Peering:
         mine = {**self._positions.shared(place, self._copy.origins), origin: number}
         missing = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
         is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in missing)
-        writes = self.flushes.surviving(writes, clock, moves, self._by_place[place].status)
+        runs = self.flushes.surviving(runs_of(writes, clock, *times), moves, self._by_place[place].status)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[messages.PAGE_WRITES] if page else writes) for key in write[KEYS])
@@ -445,7 +446,7 @@ class Peering:
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
         if page is None:
-            return (yield from arrivals.merge(entry, writes, marks))
+            return (yield from arrivals.merge(entry, runs, marks))
         is_last, values = page
         known = {**self._copy.origins, **origins}
         sync = sync_of(known, origin)
@@ -459,8 +460,7 @@ class Peering:
     def value_requests(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
-        worst = Lifetime.worst()
-        return [wanted(key, (place, True, WHOLE), worst) for key in keys for place, owns in owners if owns(key)]
+        return [wanted(key, (one, True, WHOLE), Lifetime.worst()) for key in keys for one, owns in owners if owns(key)]
 
     def repeated_requests(self) -> list[Write]:
         copy = self._copy

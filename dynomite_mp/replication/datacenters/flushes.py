@@ -9,7 +9,7 @@ Invariants:
 - a sender that lacks a flush contributes no earlier write, and no whole value.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
 from dynomite_mp.datastore.interface import Job
@@ -18,6 +18,7 @@ from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.write_times import Run
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -66,17 +67,20 @@ class Flushes:
         del self._due[name]
         self.is_ready = False
 
-    def surviving(
-        self, writes: Sequence[Write], clock: int, theirs: Mapping[int, int], status: RemoteStatus | None
-    ) -> Sequence[Write]:
+    def surviving(self, runs: Iterable[Run], theirs: Mapping[int, int], status: RemoteStatus | None) -> list[Run]:
         """Return the writes of an entry that count. `theirs` are its sender's flushes. A whole value becomes an offer,
         so that it is read again. The exception is a sender of release 0.3.0, which never reports a flush."""
+        return [(time, self._surviving(writes, time, theirs, status)) for time, writes in runs]
+
+    def _surviving(
+        self, writes: Sequence[Write], time: int, theirs: Mapping[int, int], status: RemoteStatus | None
+    ) -> Sequence[Write]:
         for name, timestamp in self._positions.flushes_in(self._copy.origins).items():
             if theirs.get(name, 0) < timestamp:
                 owns = partial(self._is_flushed, name)
                 if status is None or status.first is not None:
                     writes = [_offer(one) if one[KIND] == SENT_VALUE and owns(one[KEYS][0]) else one for one in writes]
-                if clock < timestamp:
+                if time < timestamp:
                     writes = [one for one in writes if one[KIND] in (SENT_VALUE, WANTED) or not owns(one[KEYS][0])]
         return writes
 

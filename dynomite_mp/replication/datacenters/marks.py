@@ -25,6 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 
 FLOOR_KEY: Final = RESERVED + b"floor"
 """The row of the table whose `contains` is what the shard had merged when the table began."""
@@ -138,7 +139,7 @@ def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
 def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> set[bytes]:
     """Add an entry to the marks of its keys. Return the keys whose marks have changed."""
     changed: set[bytes] = set()
-    for origin, number, clock, reply, writes, source in entry.operations:
+    for (origin, number, _, reply, writes, source), _, clock in timed_operations(entry):
         fields: Any = unpack(reply) if source == FROM_REMOTE_VALUE and reply else ()
         if fields[VALUE_KEY:]:
             if fields[VALUE_MARKS]:
@@ -147,7 +148,7 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
                 marks[fields[VALUE_KEY]].request = 0
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
-            origin, number, clock = OWN, own_number, entry.clock
+            origin, number = OWN, own_number
         for kind, _, keys, _, content, _ in writes:
             for key in keys if kind != EXPECT else ():
                 changed.add(key)

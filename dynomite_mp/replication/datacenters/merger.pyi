@@ -13,6 +13,7 @@ PORTABLE: Final[int]
 
 @final
 class Arrived:
+    time: int
     def __init__(
         self,
         origin: int,

@@ -27,6 +27,7 @@ cdef class Arrived:
     """One entry of another datacenter. `is_early`: it has seen entries of a third one that have not arrived."""
 
     cdef readonly int64_t origin, number, clock
+    cdef public int64_t time        # of the writes that are being merged; see write_times.py
     cdef readonly object place
     cdef readonly dict seen
     cdef dict present
@@ -36,6 +37,7 @@ cdef class Arrived:
     def __init__(self, origin, number, clock, dict seen not None, dict present not None, absent, bint is_early):
         self.origin, self.number, self.clock, self.place = origin, number, clock, place_of(origin)
         self.seen, self.present, self.absent, self.is_early = seen, present, set(absent), is_early
+        self.time = clock
 
 
 @cython.final
@@ -116,6 +118,7 @@ cdef class Merger:
         cdef list merged = None
         cdef Item rival = None
         cdef Concurrent found = None
+        cdef int64_t when = entry.clock
         kind, key = write[KIND], write[KEYS][0]
         deadline = write[DEADLINE] if kind == EXPECT else entry.present.get(key, 0)
         cdef int64_t passed = deadline if 0 < deadline <= self.now_ms else 0
@@ -130,11 +133,15 @@ cdef class Merger:
             if self.window.last_flush is not None:
                 found.conflicts.outdate(*self.window.last_flush)
             rival = None if kind == EXPECT else rival_of(found, label)
-            self.recall(entry.clock, write, found, is_expiry)
+            if kind != EXPECT and found.overlaps(entry.origin, entry.seen, entry.time, entry.clock):
+                when = max(entry.time, found.seen_time)
+                if rival is None:
+                    self.want(entry, key, entry.place, False, OFFER, False)
+            self.recall(when, write, found, is_expiry)
             if kind == MODIFY and not is_expiry and (passed or window.lifetime.first_deadline <= self.now_ms * 1000):
                 merged = self.dropped(entry, write, passed)
         if merged is None and kind != REPLAY:
-            merged = (self.new() if found is None else found.conflicts).merge(entry.clock, write, passed, self.now_ms)
+            merged = (self.new() if found is None else found.conflicts).merge(when, write, passed, self.now_ms)
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.note_conflict(key, self.window.kind(write), outcome_of(merged))
         if key not in self.expected:

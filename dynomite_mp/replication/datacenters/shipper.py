@@ -5,6 +5,8 @@ If the log no longer reaches back that far, or if the receiver is empty, it wait
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import owned_writes
@@ -20,6 +22,7 @@ from dynomite_mp.protocol.log.entries import (
     WANTED,
     WRITES,
     Entry,
+    Operation,
     Write,
     entry_of,
     is_kept,
@@ -30,6 +33,7 @@ from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -197,30 +201,42 @@ class Shipper:
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
         if not entry.is_sent:
             return None
-        writes, seen = self._writes_of(entry), remote_origins(entry.seen)
+        (writes, lengths), seen = self._writes_of(entry), remote_origins(entry.seen)
         states = (entry.present, entry.absent) if writes else ({}, ())
         ranges = entry.seen if HAS_RANGES in entry.seen else {}
         seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
         flushes = self._positions.flushes_in(entry.seen, self.remote.place)
-        payload = writes, *states, seen, None, moves_in(entry.origins) | flushes
+        takes_times = self.status is not None and self.status.first is not None  # release 0.3.0 does not
+        times = [lengths] if takes_times and any(time != entry.clock for time, _ in lengths) else []
+        payload = writes, *states, seen, None, moves_in(entry.origins) | flushes, *times
         pending = Pending(REMOTE, AT_MAJORITY, self._previous, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = self._copy.log.number_of(entry.seq), size_bytes if writes else 0
         self._previous = pending.number
         return pending
 
-    def _writes_of(self, entry: Entry) -> list[Write]:
+    def _writes_of(self, entry: Entry) -> tuple[list[Write], list[tuple[int, int]]]:
+        """Return the writes for the receiver, and the lengths for write_times.runs_of."""
         writes: list[Write] = []
-        for operation in entry.operations:
-            own = operation[WRITES]
-            if own and own[0][KIND] == CHECKPOINT:
-                stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
-                whole = by_first_key([write for write in own if write[KEYS] not in stale])
-                writes += [sent_value(key, values, None, {}, Lifetime()) for key, values in whole.items()]
-            elif own and operation[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) and not is_kept(own[0]):
-                writes += [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
-        if self._owns is None:
-            return writes
-        return [part for write in writes for part in owned_writes(self._copy.datastore, write, self._owns)]
+        lengths: list[tuple[int, int]] = []
+        for time, run in groupby(timed_operations(entry), itemgetter(1)):
+            own = [write for operation, _, _ in run for write in _sent_writes(entry, operation)]
+            if self._owns is not None:
+                own = [part for write in own for part in owned_writes(self._copy.datastore, write, self._owns)]
+            if own:
+                writes += own
+                lengths.append((time, len(own)))
+        return writes, lengths
+
+
+def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:
+    own = operation[WRITES]
+    if own and own[0][KIND] == CHECKPOINT:
+        stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
+        whole = by_first_key([write for write in own if write[KEYS] not in stale])
+        return [sent_value(key, values, None, {}, Lifetime()) for key, values in whole.items()]
+    if not own or operation[SOURCE] in (FROM_REMOTE, FROM_REMOTE_VALUE) or is_kept(own[0]):
+        return []
+    return [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
 
 
 def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:

@@ -11,7 +11,7 @@ cdef class Item:
     cdef int64_t seq                # of the entry in this shard's log
     cdef bytes key
     cdef int64_t origin, number
-    cdef readonly int64_t clock
+    cdef readonly int64_t clock, time       # see write_times.py
     cdef readonly tuple write
     cdef str label                  # see Conflicts.label; None: it is concurrent with no entry, or is no client's write
     cdef readonly bint is_write     # False for a part of a whole value
@@ -25,6 +25,12 @@ cdef class Concurrent:
     cdef object conflicts
     cdef dict latest                # by label: the latest Item
     cdef Py_ssize_t read, uses
+    cdef list noted                 # the Items; the origin has seen those before `first_unseen` after all
+    cdef Py_ssize_t first_unseen
+    cdef int64_t seen_time          # the latest of the noted Items that the origin has seen
+    cdef bint has_late
+
+    cdef bint overlaps(self, int64_t origin, dict seen, int64_t time, int64_t clock) except -1
 
 
 @cython.final

@@ -16,6 +16,7 @@ from collections import deque
 from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, Marks,
 )
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND, MODIFY,
@@ -29,6 +30,7 @@ cdef extern from "Python.h":
 cdef enum:
     WRITES_READ_PER_USE = 64
     LAST_FEW = 8
+    COMPARED_MOST = 256
     KEY_BYTES = 512
     ITEM_BYTES = 8
 
@@ -51,7 +53,7 @@ cdef class Item:
 cdef Item new_item(int64_t seq, bytes key, int64_t origin, int64_t number, int64_t clock, tuple write):
     cdef Item item = Item.__new__(Item)
     item.seq, item.key, item.origin, item.number, item.clock, item.write = seq, key, origin, number, clock, write
-    item.is_write = True
+    item.is_write, item.time = True, clock
     return item
 
 
@@ -61,6 +63,23 @@ cdef bint is_later(Item one, int64_t clock, int64_t origin) noexcept:
 
 cdef class Concurrent:
     """What the merge rules know of the writes that are concurrent with one origin's entries."""
+
+    cdef bint overlaps(self, int64_t origin, dict seen, int64_t time, int64_t clock) except -1:
+        """Tell whether the times may order a write and a concurrent one differently than the clocks do."""
+        cdef Item item
+        cdef bint found = False
+        cdef Py_ssize_t at = self.first_unseen
+        if time == clock and not self.has_late:
+            return False
+        while at < min(len(self.noted), self.first_unseen + COMPARED_MOST):
+            item = self.noted[at]
+            if item.is_unseen(origin, seen):
+                found |= item.time <= clock and time <= item.clock
+            else:
+                self.seen_time = max(self.seen_time, item.time)
+                self.first_unseen += at == self.first_unseen
+            at += 1
+        return found or at < len(self.noted)
 
 
 cdef class KeyWindow:
@@ -81,6 +100,7 @@ cdef class KeyWindow:
                 (found.uses + 1) * WRITES_READ_PER_USE > len(self.all) - self.start and found.seen != wanted):
             found = self.by_origin[origin] = Concurrent.__new__(Concurrent)
             found.seen, found.conflicts, found.latest, found.read = wanted, new(), {}, self.start
+            found.noted = []
         return found
 
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1:
@@ -93,14 +113,16 @@ cdef class KeyWindow:
             if item.label is None and kind == CANCELLED:
                 is_reminder = item.write[EXPECTED].startswith(REMINDER)
                 is_seen = not item.is_unseen(origin, found.seen) if is_reminder else item.origin == origin
-                found.conflicts.note(item.clock, item.write, is_seen)
+                found.conflicts.note(item.time, item.write, is_seen)
             elif item.label is not None and item.is_unseen(origin, found.seen):
-                found.conflicts.note(item.clock, item.write, False)
+                found.conflicts.note(item.time, item.write, False)
+                found.noted.append(item)
+                found.has_late |= item.time != item.clock
                 last = found.latest.get(item.label)
                 if last is None or is_later(item, last.clock, last.origin):
                     found.latest[item.label] = item
             elif (kind == OVERWRITE and (item.is_write or not found.latest)) or (kind == MODIFY and item.is_write):
-                found.conflicts.outdate(item.clock, item.write)     # a whole value replaces the earlier deadline too
+                found.conflicts.outdate(item.time, item.write)      # a whole value replaces the earlier deadline too
             found.read += 1
         return found.read - first
 
@@ -190,13 +212,14 @@ cdef class Window:
         cdef dict present = entry.present
         cdef int source
         cdef tuple write
-        for origin, number, timestamp, reply, writes, kind in entry.operations:
+        for (origin, number, timestamp, reply, writes, kind), time, clock in timed_operations(entry):
             source = VALUE if kind == FROM_REMOTE_VALUE else MERGED if kind == FROM_REMOTE else OWN
-            origin, number, clock = (own, own_number, now) if source == OWN else (origin, number, timestamp)
+            origin, number = (own, own_number) if source == OWN else (origin, number)
+            reply = source == VALUE and reply
             if source == VALUE and len(fields := unpack(reply)) > VALUE_KEY:
                 if fields[VALUE_MARKS]:
                     write = writes[0] if writes else (EXPECT, 0, (fields[VALUE_KEY],), b"", b"", 0)
-                    self.take(fields[VALUE_KEY], (seq, 0, 0, clock, now, write, COPIED, reply, 0))
+                    self.take(fields[VALUE_KEY], (seq, 0, 0, clock, now, write, COPIED, reply, 0, time))
                 continue
             for write in self.divided(writes):
                 write = marked(write, absent) if absent and source == OWN else write
@@ -207,7 +230,7 @@ cdef class Window:
                     if source != VALUE and write[KIND] < SENT_VALUE:
                         found = -1 if key in unnoted else max(present.get(key, 0), 0)
                         unnoted.discard(key)
-                    self.take(key, (seq, origin, number, clock, now, write, source, source == VALUE and reply, found))
+                    self.take(key, (seq, origin, number, clock, now, write, source, reply, found, time))
         self.until = seq
 
     cdef int take(self, bytes key, tuple note) except -1:
@@ -233,8 +256,9 @@ cdef class Window:
         cdef int source
         cdef tuple write
         cdef KeyWindow window
-        seq, origin, number, clock, now, write, source, reply, found = note
+        seq, origin, number, clock, now, write, source, reply, found, time = note
         cdef Item item = new_item(seq, key, origin, number, clock, write)
+        item.time = time
         if source == COPIED:
             window = self.note_copied(item, reply)
         else:

@@ -355,11 +355,11 @@ class Batches:
 
     def _add_remote(self, batch: Batch, origin: int, request: Request) -> Job[None]:
         assert self._exchange is not None
-        if batch.arrivals is None:
-            batch.arrivals = self._exchange.arrivals(request)
+        batch.arrivals = batch.arrivals or self._exchange.arrivals(request)
         loaded = self._exchange.history.loaded
-        for writes, reply, source in (yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)):
-            batch.add(self._executor.prepare_writes(writes), origin, request.number, request.timestamp, reply, source)
+        merged = yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)
+        for writes, timestamp, reply, source in merged:
+            batch.add(self._executor.prepare_writes(writes), origin, request.number, timestamp, reply, source)
         if batch.arrivals is not None:  # so that a restart sends them too
             batch.journal.update(batch.arrivals.to_send)
         batch.remote_writes += len(request.payload[REMOTE_WRITES])
@@ -389,8 +389,8 @@ class Batches:
         batch = Batch(self._env.wall_us())
         if found := (yield from self._exchange.merge_page(self._executor)):
             batch.arrivals, page, merged = found
-            for writes, reply, source in merged:
-                batch.add(self._executor.prepare_writes(writes), 0, 0, page.values.clock, reply, source)
+            for writes, timestamp, reply, source in merged:
+                batch.add(self._executor.prepare_writes(writes), 0, 0, timestamp, reply, source)
             batch.journal.update(batch.arrivals.to_send)
             batch.origins |= page.origins | ({0: 0} if batch.journal else {})
             batch.is_sent = page.is_last
@@ -467,7 +467,7 @@ class Batches:
         seq, present = self._copy.log.last + 1, executed.present
         if batch.notes:
             operations.append((0, 0, batch.started_us, None, batch.notes, AT_QUORUM))
-        if batch.has_commands:
+        if batch.has_commands or batch.wanted or batch.arrivals is not None:  # merged writes can overtake a SET too
             attempts = {batch.heads[at][:2]: own for at, own in self._executor.attempts.items()}
             self._later.recent.append(Transaction(batch.started_us, seq, batch.journal, attempts))
         batch.entry = Entry(

@@ -74,8 +74,8 @@ class LaterKeys:
                     note_late(write[KEYS])
 
     def misses(self) -> list[Write]:
-        """Return deletions for the other datacenters. They know a write only by the clock of its entry, so they keep
-        an older one that has reached this log late, from an outbox or a hand-over."""
+        """Return deletions for the other datacenters. Release 0.3.0 and a catch-up know a write only by the clock of
+        its entry, so they keep an older one that has reached this log late, from an outbox or a hand-over."""
         return [self._rules.miss(key) for key in sorted(self._late - self._keys) if not self._rules.outlives_flush(key)]
 
     def flush(self, ranges: Ranges = ()) -> Write:
