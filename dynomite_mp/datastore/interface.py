@@ -75,6 +75,8 @@ class StoreOptions(NamedTuple):
     """Where the configuration says that the datastore is; empty: unknown."""
     keys_in: Callable[[Ranges], Callable[[bytes], bool]] | None = None
     """Returns the test for the keys of some token ranges."""
+    writers: dict[object, bool] | None = None
+    """Shared by the node's replicas: the queue of a lock on the datastore, and whether each job must write alone."""
 
 
 class InterruptedRecord(bytes):

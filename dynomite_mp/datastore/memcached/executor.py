@@ -31,20 +31,18 @@ from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import NO_COPY, only_renews
-from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, Transactions
+from dynomite_mp.datastore.memcached.merge import NO_COPY, write_of_miss
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     FLUSH,
     FLUSH_START,
     HIT,
     OVERWRITES,
     Words,
-    addition,
     deletion,
     flags_in,
     keys_in,
     miss,
-    missed_change,
 )
 from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
@@ -70,7 +68,7 @@ from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.conditional_stores import NO_SUCH_ID, ConditionalStore, is_conditional
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
-from dynomite_mp.protocol.memcache.items import Item, item_in, line_of, peek_line, put
+from dynomite_mp.protocol.memcache.items import ITEM_FLAGS, Item, copy_of, flag_returned, item_in, line_of
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -99,6 +97,7 @@ class Step:
         self.may_copy = may_copy
         """If it finds no item, the item of its sender is good enough. Otherwise it is logged as a miss."""
         self.hides_creation = _hides_creation(words)
+        self.is_probed = words[0] in PROBED or (words[0] == b"mc:ms.led" and _has_flag(words, b"I"))
         self.store: ConditionalStore | None = None
 
 
@@ -196,6 +195,7 @@ class MemcacheExecutor:
         """Run works among which there is no flush."""
         refused: list[tuple[Work, bytes]] = []
         outdated: dict[bytes, Work] = {}  # the last work that has written each outdated item
+        flags: list[bytes] = []
         steps = [step for work in works for step in work.plan]
         sent_ms = clock_ms()
         replies = iter((yield from self._send(steps, record, sent_ms, is_last=is_last)))
@@ -208,7 +208,9 @@ class MemcacheExecutor:
                     reply = next(replies)
                 else:
                     reply = step.store.reply(list(islice(replies, len(step.store.first))), next(replies))
-                probed = next(replies) if step.words[0] in PROBED else b""
+                probed = next(replies) if step.is_probed else b""
+                if probed and (returned := flag_returned(step.words[1], probed)):
+                    flags.append(returned)
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
                     continue
@@ -224,8 +226,8 @@ class MemcacheExecutor:
                 if missing:
                     _note_missing(missing, executed)
                     if not step.may_copy:
-                        is_change = step.kind is None and not only_renews(step.words, now_ms * 1000)
-                        made = [*map(missed_change if is_change else miss, missing), *made]
+                        missed = write_of_miss(step.words, now_ms * 1000) if step.kind is None else miss
+                        made = [*map(missed, missing), *made]
                     elif step.kind == MODIFY and not made:
                         work.failed = [*work.failed, *missing]
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
@@ -234,6 +236,8 @@ class MemcacheExecutor:
                     executed.keys.add(write[KEYS][0])
                 writes += made
             work.writes = writes
+        if flags:
+            yield from self._transactions.read(flags)
         if outdated:
             yield from self._transactions.write([text_of(deletion(key)) for key in outdated], None, is_last=is_last)
             for key, work in outdated.items():
@@ -263,14 +267,20 @@ class MemcacheExecutor:
                 replies += yield from self._transactions.write(commands, record, is_last=False)
                 commands, used, record = [], set(), None
             used.update(keys_in(words))
+            first = len(commands)
             self._add_commands(step, commands, now_ms)
             if (store := step.store) is not None and store.has_trial:
-                last_at = -2 if words[0] in PROBED else -1
-                replies += yield from self._transactions.write(commands[:last_at], record, is_last=False)
-                commands, record = commands[last_at:], None
-                if store.refusal(replies[-len(store.first) :]):
-                    commands[0] = store.without_effect()
+                if first or record:
+                    replies += yield from self._transactions.write(commands[:first], record, is_last=False)
+                tried = self._store_after_trial(store, commands[first + len(store.first) + 1 :])
+                replies += yield from self._transactions.locked(tried, is_exclusive=True)
+                commands, record = [], None
         return replies + (yield from self._transactions.write(commands, record, is_last=is_last))
+
+    def _store_after_trial(self, store: ConditionalStore, probes: list[bytes]) -> Job[list[bytes]]:
+        first = yield from self._transactions.read(store.first)
+        last = NO_OP if store.refusal(first) else store.last
+        return first + (yield from self._transactions.write([last, *probes], None, is_last=False))
 
     def _add_commands(self, step: Step, commands: list[bytes], now_ms: int) -> None:
         name, key = step.words[0], step.words[1]
@@ -280,8 +290,8 @@ class MemcacheExecutor:
         text = self._ids.asked(text) if name in HAVE_IDS else text
         step.store = ConditionalStore(text) if name.startswith(b"mc:ms.") and is_conditional(text) else None
         commands += (*step.store.first, step.store.last) if step.store else (text,)
-        if name in PROBED:
-            commands.append(peek_line(key))
+        if step.is_probed:
+            commands.append(line_of(b"mg", key, ITEM_FLAGS, b"c u"))
 
     def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
         """Log the items that adds have found. An item that this transaction writes reaches the followers anyway.
@@ -291,17 +301,13 @@ class MemcacheExecutor:
         works = {key: work for work, key in refused if key not in executed.keys}
         keys, replies, size_bytes = iter(works), list[bytes](), 0
         while size_bytes < OFFERED_BYTES and (some := list(islice(keys, OFFERED_AT_ONCE))):
-            found = yield from self._transactions.read([peek_line(key) for key in some])
+            found = yield from self._transactions.peek(some)
             replies += found
             size_bytes += sum(map(len, found))
-        taken = []
         for (key, work), reply in zip(works.items(), replies, strict=False):
-            if command := addition(put(key, item_in(reply, now_ms // 1000))):
-                work.writes = [(EXPECT, 0, (key,), command, b"", 0)]
+            if commands := copy_of(key, reply, now_ms // 1000):
+                work.writes = [(EXPECT, 0, (key,), command, b"", 0) for command in commands]
                 executed.keys.add(key)
-            elif b"W" in reply.partition(b"\r\n")[0].split(b" "):  # the recache flag of a stale item is for a client
-                taken.append(line_of(b"md", key, b"I"))
-        yield from self._transactions.read(taken)
 
     def _after_failure(self, step: Step) -> Job[list[Write]]:
         """Return the deletions of a refused command, because memcached deletes some items that it fails to replace.
@@ -379,7 +385,7 @@ def _writes_of(
         return _touches(words, reply)
     is_add = _is_add(words)
     kind = step.kind if step.kind is not None else CREATE if is_add else MODIFY
-    if name in PROBED:
+    if name in PROBED or (step.is_probed and reply.startswith(b"HD")):
         if reply.startswith(UNCHANGED):
             return [], (key,) if probed.startswith(b"EN") else ()
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)

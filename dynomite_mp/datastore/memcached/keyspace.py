@@ -12,7 +12,7 @@ from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, MODIFY, OVERWRITE, RESERVED, Write, unpack
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
-from dynomite_mp.protocol.memcache.items import item_in, peek_line, put
+from dynomite_mp.protocol.memcache.items import item_in, put
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 FLUSH_ALL: Final = b"flush_all\r\n"
@@ -98,7 +98,7 @@ class Keyspace:
         yield from transactions.delayed.keep()
         for start in range(0, len(kept), READ_AT_ONCE):
             keys = kept[start : start + READ_AT_ONCE]
-            replies = yield from transactions.read([peek_line(key) for key in keys])
+            replies = yield from transactions.peek(keys)
             items = (item_in(reply, self._options.clock_ms() // 1000) for reply in replies)
             some = [put(key, item) for key, item in zip(keys, items, strict=True) if item]
             puts += some

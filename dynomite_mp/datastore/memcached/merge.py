@@ -16,6 +16,7 @@ docs/memcached.md states the rules for users.
 """
 
 from collections import Counter
+from collections.abc import Callable
 from itertools import groupby
 from typing import Final
 
@@ -29,6 +30,7 @@ from dynomite_mp.datastore.memcached.writes import (
     flags_in,
     flushed_miss,
     is_miss,
+    miss,
     missed_change,
     stored_item,
 )
@@ -259,9 +261,11 @@ def _increment_in(write: Write) -> bytes:
     return write[COMMAND] if write[KIND] == REPLAY else write[EXPECTED]
 
 
-def only_renews(words: Words, now_us: int) -> bool:
-    """Tell whether a client's command leaves the value of its item valid."""
-    return words[0] in (b"mc:touch", b"mc:mg.led", *GATS) and not _expires_by(words, now_us)
+def write_of_miss(words: Words, now_us: int) -> Callable[[bytes], Write]:
+    """Return what makes the write of a key for which a client's command has found no item."""
+    if words[0] not in (b"mc:touch", b"mc:mg.led", *GATS):
+        return missed_change
+    return (lambda key: (OVERWRITE, 0, (key,), deletion(key), b"", 0)) if _expires_by(words, now_us) else miss
 
 
 def _is_missed_change(write: Write) -> bool:

@@ -37,7 +37,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
-from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, peek_line, put
+from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, put
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 MEASURED_MOST: Final = 64
@@ -54,6 +54,7 @@ class MemcacheStore:
         self._seed = options.secret
         self._clock_ms = options.clock_ms
         self._clock_error_ms = options.clock_error_ms
+        self._writers = options.writers
         self._ids = CasIds(1)
         self.evicts = True
         """False while memcached is far from its memory limit, so that no reads are sampled."""
@@ -152,6 +153,7 @@ class MemcacheStore:
             self._transactions.padded_bytes_most = self._keyspace.item_bytes_most // 2
         is_small = self._keyspace.item_bytes_most < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
         self.is_full = is_small or settings.get(b"evictions") == b"off"
+        self._transactions.writers = self._writers if settings.get(b"evictions") == b"off" else None
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
         self.evicts = True  # the position may be missing for that reason
         yield from self._read_statistics()
@@ -256,16 +258,16 @@ class MemcacheStore:
     def fitting(self, keys: Sequence[bytes], size_bytes: int) -> Job[int]:
         """Measures a sample, because measuring a small item costs as much as reading it."""
         step = len(keys) // MEASURED_MOST + 1
-        replies = yield from self._transactions.read([line_of(b"mg", key, b"s u") for key in keys[::step]])
+        replies = yield from self._transactions.peek(keys[::step], b"s")
         sums = accumulate(int(reply.split()[1][1:]) if reply.startswith(b"HD s") else 0 for reply in replies)
         return next((at * step for at, total in enumerate(sums) if step * total > size_bytes), len(keys))
 
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
-        replies = yield from self._transactions.read([line_of(b"mg", key, b"u") for key in keys])
+        replies = yield from self._transactions.peek(keys, b"s")
         return [key for key, reply in zip(keys, replies, strict=True) if reply.startswith(b"EN")]
 
     def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
-        replies = yield from self._transactions.read([line_of(b"mg", key, b"t u") for key in keys])
+        replies = yield from self._transactions.peek(keys, b"t")
         return [key for key, reply in zip(keys, replies, strict=True) if b" t-1" not in reply]
 
     def functions(self) -> Job[list[Write]]:
@@ -276,7 +278,7 @@ class MemcacheStore:
         keys = list(keys)
         if KEY in keys:
             yield from self._transactions.delayed.keep()
-        replies = yield from self._transactions.read([peek_line(key) for key in keys])
+        replies = yield from self._transactions.peek(keys)
         items = (item_in(reply, now_ms // 1000) for reply in replies)
         return [(OVERWRITE, 0, (key,), put(key, item), b"", 0) for key, item in zip(keys, items, strict=True)]
 
@@ -285,7 +287,7 @@ class MemcacheStore:
 
     def with_stored_deadlines(self, writes: Sequence[Write], now_ms: int) -> Job[list[Write]]:
         keys = list(dict.fromkeys(key for write in writes for key in write[KEYS]))
-        replies = yield from self._transactions.read([line_of(b"mg", key, b"t u") for key in keys])
+        replies = yield from self._transactions.peek(keys, b"t")
         yield from self.verify()
         deadlines = {key: deadline_in(reply, now_ms // 1000) for key, reply in zip(keys, replies, strict=True)}
         return [

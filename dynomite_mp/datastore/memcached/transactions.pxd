@@ -8,11 +8,11 @@ cdef object Exchange
 @cython.final
 cdef class Transactions:
     cdef public Py_ssize_t padded_bytes_most
-    cdef public object flushes, delayed, ahead_s
+    cdef public object flushes, delayed, ahead_s, writers
     cdef bytes _counter_key, _record_key, _record_key_in_line
     cdef list _add
     cdef uint64_t _count
-    cdef object _record
+    cdef object _record, _exclusive
 
     cdef bytes _put_record(self, record)
 

@@ -20,13 +20,14 @@ Invariant: the counter is never stored beside an outdated record.
 import base64
 from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, InterruptedRecord, Job
 from dynomite_mp.datastore.memcached.delayed_flush import KEY_IN_LINE, DelayedFlushItem
 from dynomite_mp.datastore.memcached.flushes import Flushes
 from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.protocol.memcache.items import item_in, line_of
+from dynomite_mp.protocol.memcache.items import ITEM_FLAGS, flag_returned, item_in, line_of
 
 ITEMS_PER_SHARD: Final = 2
 CLOCK_NOISE_S: Final = 2  # memcached advances its clock once a second, in whole seconds
@@ -60,6 +61,9 @@ class Transactions:
         self._count = FIRST_COUNT
         self._record: bytes | None = None
         self.padded_bytes_most = RECORD_SIZES[-1]
+        self.writers: dict[object, bool] | None = None
+        """See StoreOptions. None: memcached may evict any item, so no job needs the lock."""
+        self._exclusive: object = None
 
     def read_record(self) -> Job[bytes | None]:
         """Read the stored record on a new connection."""
@@ -76,11 +80,33 @@ class Transactions:
         """Run commands that change no item."""
         return (yield Exchange(b"".join(commands), len(commands))) if commands else []
 
+    def peek(self, keys: Sequence[bytes], flags: bytes = ITEM_FLAGS) -> Job[list[bytes]]:
+        """Read items without counting as a client."""
+        replies = yield from self.read([line_of(b"mg", key, flags, b"c u") for key in keys])
+        yield from self.read(list(filter(None, map(flag_returned, keys, replies))))
+        return replies
+
     def write(self, commands: Sequence[bytes], record: bytes | None, *, is_last: bool = True) -> Job[list[bytes]]:
         """Store the record, if there is one, and then run the commands. Return one reply for each command.
 
         Without `is_last`, the next call continues the same transaction.
         """
+        job = self._write(commands, record, is_last)
+        return job if self.writers is None or self._exclusive in self.writers else self.locked(job, is_exclusive=False)
+
+    def locked(self, job: Job[list[bytes]], *, is_exclusive: bool) -> Job[list[bytes]]:
+        """Run the job in its turn. During an exclusive one, no other replica of the node takes any of the memory."""
+        writers, ticket = {} if self.writers is None else self.writers, object()
+        writers[ticket] = is_exclusive
+        try:
+            while any(is_exclusive or writers[one] for one in takewhile(lambda one: one is not ticket, writers)):
+                yield Exchange(NO_OP, 1)
+            self._exclusive = ticket if is_exclusive else None
+            return (yield from job)
+        finally:
+            del writers[ticket]
+
+    def _write(self, commands: Sequence[bytes], record: bytes | None, is_last: bool) -> Job[list[bytes]]:
         self._record = record or self._record
         begin = 1 + self._count % 2
         head = [self._add[begin], self._put_record(record)] if record else [self._add[begin]]

@@ -11,7 +11,7 @@ harmless, and it never builds on the value that a follower has:
     MODIFY     touch, gat; mg with T, N or R  the same for one key           HIT: a follower reloads a missing item
     MODIFY     md with I                      the same
     MODIFY     any write that finds no item   `miss`, a deletion
-    EXPECT     add that finds an item         the whole item, as an add
+    EXPECT     add that finds an item         the whole item, as an add, and its stale mark
     OVERWRITE  flush_all                      FLUSH; the write has no key    after a merge: what it keeps
 """
 

@@ -7,6 +7,7 @@ from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.redis.requests import request
 
 EXPIRY_MOST: Final = 2**31 - 1  # memcached takes a later time for one in the past
+ITEM_FLAGS: Final = b"v f t"
 
 
 class Item(NamedTuple):
@@ -53,6 +54,28 @@ def item_in(reply: bytes, now_s: int) -> Item | None:
         return None
     left_s = int(told[b"t"])
     return Item(data[:-2], int(told[b"f"]), 0 if left_s < 0 else min(now_s + left_s, EXPIRY_MOST))
+
+
+def copy_of(key: bytes, reply: bytes, now_s: int) -> list[bytes]:
+    """Build the requests that create the peeked item where it is missing, also a stale item or a placeholder."""
+    line, _, data = reply.partition(b"\r\n")
+    words = line.split()
+    item = item_in(b" ".join([word for word in words if word not in (b"X", b"Z")]) + b"\r\n" + data, now_s)
+    if item is None:
+        return []
+    marks = [request(b"mc:md.led", key, line_of(b"md", key, b"I"))] if b"X" in words else []
+    if b"Z" in words and not (marks or item.value or item.flags):
+        return [request(b"mc:mg.led", key, line_of(b"mg", key, b"N%d" % item.expiry))]
+    line = line_of(b"ms", key, b"%d F%d T%d ME" % (len(item.value), item.flags, item.expiry))
+    return [request(b"mc:ms.led", key, line, data), *marks]
+
+
+def flag_returned(key: bytes, reply: bytes) -> bytes:
+    """If an mg with c has taken a stale item's recache flag, build the text that leaves it to a client again."""
+    words = reply[: reply.find(b"\r\n")].split()
+    if b"W" not in words:
+        return b""
+    return line_of(b"md", key, b"I", *[b"C" + word[1:] for word in words if word.startswith(b"c")])
 
 
 def put(key: bytes, item: Item | None, *, is_binary: bool = False) -> bytes:

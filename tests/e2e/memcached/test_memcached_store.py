@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 import time
+from itertools import islice, zip_longest
 
 import pytest
 
@@ -14,6 +15,7 @@ from dynomite_mp.datastore.memcached.writes import FLUSH, MemcacheCommands
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, WRITES, Entry
 from dynomite_mp.protocol.log.slices import Writes, as_strings
 from dynomite_mp.protocol.memcache.client_text import requests_in
+from dynomite_mp.protocol.memcache.conditional_stores import MARK
 from dynomite_mp.protocol.memcache.items import line_of
 from dynomite_mp.replication.log.batches import Batch
 from tests.kit.load.memcache_client import BareMemcached
@@ -184,7 +186,7 @@ def test_a_follower_gets_the_item_that_an_add_has_found(connect, text):
     assert follower.client.call(b"get k") == b"VALUE k 3 1\r\n5\r\nEND\r\n"
     assert 890 < int(follower.client.call(b"mg k t")[4:]) < 910
     leader.execute(b"md k I")
-    assert not leader.execute(text)[1].keys and b" W" in leader.client.call(b"mg k")
+    assert leader.execute(text)[1].keys and b" W" in leader.client.call(b"mg k")
 
 
 def test_a_follower_gets_whole_items_and_may_apply_them_twice(connect):
@@ -255,7 +257,8 @@ SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 
         (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
         (b"1", [(0, b"delete k"), (1, INCR), (1, b"touch k 900")], None),
         (b"1", [(1, b"touch k -1"), (0, b"touch k 900")], b"1"),
-        (None, [(0, SET_5), (1, b"touch k -1")], b"5"),
+        (None, [(0, SET_5), (1, b"touch k -1")], None),
+        (None, [(1, b"touch k -1"), (0, SET_5)], b"5"),
         (None, [(1, INCR), (0, INCR), (0, ADD_0), (1, ADD_0), (1, INCR), (0, INCR)], b"2"),
         (b"1", [(1, ADD_0), (0, b"delete k")], None),
         (b"1", [(0, b"append k 0 0 1\r\na"), (1, b"append k 0 0 1\r\nb")], b"1b"),
@@ -438,3 +441,66 @@ def test_a_replaced_flush_is_not_pending_and_does_not_remove_its_successor():
         assert is_hit(first.request()) and is_hit(first.check()) and is_hit(second.request())
         assert not is_hit(first.check()) and not is_hit(first.removal())
         assert is_hit(second.check()) and is_hit(second.removal()) and not is_hit(second.check())
+
+
+@pytest.mark.parametrize("texts", [(b"set k 7 100 1\r\nv", b"md k I"), (b"mg k N100",), (b"mg k N0",)])
+def test_an_add_restores_a_stale_item_or_a_placeholder(connect, texts):
+    leader, follower = connect(), connect()
+    leader.execute(*texts)
+    replies, entry = leader.execute(b"add k 0 0 1\r\nw")
+    follower.apply(entry)
+    follower.apply(entry)
+    assert replies == [b"NOT_STORED\r\n"]
+    assert follower.client.call(b"mg k v f") == leader.client.call(b"mg k v f") != b"EN\r\n"
+    assert (b"t-1" in follower.client.call(b"mg k t")) == (b"N0" in texts[0])
+
+
+def test_a_copy_leaves_the_recache_flag_to_a_client(connect):
+    replica = connect()
+    replica.execute(b"set k 0 0 1\r\n1", b"md k I")
+    store, keys = replica.store, [b"k"]
+    for job in store.values(keys, False, 0), store.missing(keys), store.fitting(keys, 9), store.expiring(keys, 0):
+        replica.run(job)
+    assert b"W" in replica.client.call(b"mg k").split()
+
+
+def test_an_invalidating_store_with_the_current_id_reaches_the_followers(connect):
+    leader, follower = connect(), connect()
+    (reply,), _ = leader.execute(b"ms k 1 c\r\na")
+    follower.apply(leader.execute(b"ms k 1 F3 I C%b\r\nb" % reply.split()[1][1:])[1])
+    assert follower.client.call(b"mg k v f") == b"VA 1 f3\r\nb\r\n"
+
+
+@pytest.mark.parametrize("text", [b"touch k -1", b"gat -1 k", b"mg k T-1"])
+def test_ending_a_missing_item_deletes_an_earlier_concurrent_one(connect, text):
+    (stored,), (ended,) = (connect().execute(one)[1].operations[0][WRITES] for one in (b"set k 0 0 1\r\nv", text))
+    conflicts = connect().store.conflicts()
+    conflicts.note(1, stored, False)
+    assert [conflicts.is_removal(one) for one in conflicts.merge(2, ended, 0, now_ms())] == [True]
+
+
+@pytest.mark.parametrize("head_start", range(4))
+def test_another_shard_cannot_take_the_room_that_a_trial_has_found(stack, head_start):
+    server, value = stack.enter_context(BareMemcached("", "-M", "-m", "8")), b"x" * 50_000
+    options = StoreOptions(clock_ms=now_ms, writers={})
+    one, other = (Replica(stack.enter_context(server.connect()), b"") for _ in range(2))
+    for name, replica in (("one", one), ("other", other)):
+        replica.store = MemcacheStore(name, lambda _: True, options)
+        replica.run(replica.store.open())
+        replica.execute(b"ms YSBi 3 b\r\nold")
+    while one.client.call(b"set k%d 0 0 50000\r\n%b" % (number := time.monotonic_ns(), value)) == b"STORED\r\n":
+        last = number
+    one.client.call(b"delete k%d" % last)
+
+    def exchanges(replica, text):
+        executor, replies = replica.store.executor(), None
+        job = executor.run([executor.prepare(as_request(text + value), 2, now_ms())], b"record", now_ms)
+        with contextlib.suppress(StopIteration):
+            while exchange := job.send(replies):
+                replica.client.sock.sendall(exchange.payload)
+                yield (replies := [replica.client.reply() for _ in range(exchange.replies)])
+
+    replacing = exchanges(one, b"ms YSBi 50000 F0 T0 c MR %b b\r\n" % MARK)
+    list(islice(replacing, head_start))
+    list(zip_longest(exchanges(other, b"set other 0 0 50000\r\n"), replacing))
+    assert one.client.call(b"mg YSBi b") == b"HD\r\n" and options.writers == {}
