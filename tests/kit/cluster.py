@@ -140,7 +140,7 @@ class Cluster:
         far = 1 if node.has_log else setting(node, "remote_peer_connections", 1)  # the log's own are not counted
         here = node.conf["datacenter"]
         wanted = sum(near if other.conf["datacenter"] == here else far for other in group if other is not node)
-        wait_for(lambda: figures(node)["peer_connections"] >= wanted, timeout_s, f"{wanted} peers of {node}")
+        wait_for(lambda: counters_of(node)["peer_connections"] >= wanted, timeout_s, f"{wanted} peers of {node}")
 
     # -- who owns what -----------------------------------------------------------------------------------------------
 
@@ -191,10 +191,10 @@ class Cluster:
         """Until no node of ours has anything queued for another, twice in a row; how long it took."""
         started = time.monotonic()
         for _ in range(2):  # gauges are written once a second
-            turns = {node: figures(node)["heartbeats"] for node in self.ours}
+            turns = {node: counters_of(node)["heartbeats"] for node in self.ours}
             wait_for(
                 lambda turns=turns: all(
-                    figures(node)["heartbeats"] > turn and not queued(node) for node, turn in turns.items()
+                    counters_of(node)["heartbeats"] > turn and not queued(node) for node, turn in turns.items()
                 ),
                 timeout_s, "empty queues", poll_s=0.1,
             )  # fmt: skip
@@ -260,7 +260,7 @@ def _keys(prefix: str) -> Iterator[bytes]:
         number += 1
 
 
-def figures(node: Node) -> dict[str, int]:
+def counters_of(node: Node) -> dict[str, int]:
     """Its counters, all processes together, and when the last of those that have queues wrote its gauges."""
     slab = Slab.open(node.slab_name)
     heartbeats = [process.heartbeat_ns for process in slab.processes() if process.role in (Role.IO, Role.REPLICATION)]
@@ -271,7 +271,7 @@ def lead_first(nodes: Sequence[Node]) -> list[Node]:
     """Nodes of a datacenter whose racks have one node each: the one that leads, then the others."""
 
     def executed() -> list[int]:
-        return [figures(node).get("lead_executed", 0) for node in nodes]
+        return [counters_of(node).get("lead_executed", 0) for node in nodes]
 
     def found() -> list[Node]:
         if nodes[0].has_log:
@@ -287,7 +287,7 @@ def lead_first(nodes: Sequence[Node]) -> list[Node]:
 
 def queued(node: Node) -> int:
     """The log always has heartbeats on their way to a distant datacenter, so its backlog counts in their place."""
-    now, status = figures(node), node.status()
+    now, status = counters_of(node), node.status()
     remote = [row["waiting"] for row in status["datacenters"] if not row["is_local"] and status["replication"] == "log"]
     return sum(now.get(name, 0) for name in QUEUES if not (remote and name == "peer_out_queue")) + sum(remote)
 

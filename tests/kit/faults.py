@@ -2,7 +2,7 @@
 
     with running_stage(LAYOUTS["3x2"]) as stage:
         strike = FAULTS["partition"](stage, victim, rng)      the fault is in effect; strike.text describes it
-        strike.mend()                                         it has ended; strike.restarted may still be starting
+        strike.heal()                                         it has ended; strike.restarted may still be starting
 
 Partitions are nftables rules between the loopback addresses of the cluster's nodes. A node connects to its peers from
 its own address and clients use another one, so clients still reach every node. Partitions and full disks need root;
@@ -48,7 +48,7 @@ class Strike:
     """One fault under way."""
 
     text: str
-    mend: Callable[[], None]
+    heal: Callable[[], None]
     excused: set[tuple[str, str]] = field(default_factory=set)
     """The processes that it ends: (host, name of the process), or EVERYTHING as the name."""
     restarted: tuple[Node, ...] = ()
@@ -205,7 +205,7 @@ Fault = Callable[[Stage, Node, random.Random], Strike]
 
 
 def nothing() -> None:
-    """The `mend` of a fault that the node recovers from by itself."""
+    """The `heal` of a fault that the node recovers from by itself."""
 
 
 def no_fault(stage: Stage, victim: Node, rng: random.Random) -> Strike:
@@ -243,19 +243,19 @@ def kill_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
 
 
 def kill_supervisor(stage: Stage, victim: Node, rng: random.Random) -> Strike:
-    def mend() -> None:
+    def heal() -> None:
         psutil.wait_procs(victim.processes(), timeout=15)
         start_again(stage, victim, rng)
 
     victim.kill()
-    return Strike("supervisor killed", mend, {(victim.host, EVERYTHING)}, (victim,))
+    return Strike("supervisor killed", heal, {(victim.host, EVERYTHING)}, (victim,))
 
 
 def terminate_node(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     """SIGTERM: the node drains and exits."""
     victim.stop()
-    mend = functools.partial(start_again, stage, victim, rng)
-    return Strike("stopped by SIGTERM", mend, {(victim.host, EVERYTHING)}, (victim,))
+    heal = functools.partial(start_again, stage, victim, rng)
+    return Strike("stopped by SIGTERM", heal, {(victim.host, EVERYTHING)}, (victim,))
 
 
 def kill_worker(stage: Stage, victim: Node, rng: random.Random, names: Sequence[str] = WORKERS) -> Strike:
@@ -319,12 +319,12 @@ def kill_datastore(stage: Stage, victim: Node, rng: random.Random) -> Strike:
         kept = victim.conf.get("datastore_persistence", "aof_everysec")
         return Strike(f"datastore killed (persistence {kept})", nothing, {(victim.host, "datastore")})
 
-    def mend() -> None:
+    def heal() -> None:
         stage.stores[victim.host].__exit__(None, None, None)
         stage.stores[victim.host] = BareStore(victim.host, STORE_PORT)
 
     stage.stores[victim.host].process.wait()
-    return Strike("external datastore killed", mend)
+    return Strike("external datastore killed", heal)
 
 
 def damaged(change: Callable[[Node, random.Random], None], text: str) -> Fault:
@@ -349,13 +349,13 @@ def fill_disks(stage: Stage, victim: Node, rng: random.Random) -> Strike:
     others = stage.others(victim)
     stage.disks.fill(others)
     strike = kill_node(stage, victim, rng)
-    start = strike.mend
+    start = strike.heal
 
-    def mend() -> None:
+    def heal() -> None:
         stage.disks.empty(others)
         start()
 
-    return Strike("killed while the disks of all others are full", mend, strike.excused, strike.restarted)
+    return Strike("killed while the disks of all others are full", heal, strike.excused, strike.restarted)
 
 
 def refuse_writes(

@@ -90,7 +90,7 @@ class Admission:
             try:
                 update = decode(raw)
             except BadUpdate:
-                self._post.figures.bad_packets += 1
+                self._post.stats.bad_packets += 1
                 return None
             profile = update.profile
             if profile is None or update.liveness > Liveness.SUSPECT or profile.address == own.address:
@@ -144,7 +144,7 @@ class Admission:
         try:
             update = decode(raw)
         except BadUpdate:
-            self._post.figures.bad_packets += 1
+            self._post.stats.bad_packets += 1
             return False
         if update.profile is None or update.liveness > Liveness.SUSPECT:
             return True

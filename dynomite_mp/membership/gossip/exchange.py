@@ -66,7 +66,7 @@ class Exchanger:
 
     def ask(self, to: Address, member: Member | None = None) -> list[int]:
         """Send this node's digests, and return the sequence numbers of the packets."""
-        self._post.figures.exchanges += 1
+        self._post.stats.exchanges += 1
         numbers = []
         for low, high, entries in ranges(self._view.entries(), ENTRIES_LIMIT):
             numbers.append(self._post.sequence())
@@ -75,7 +75,7 @@ class Exchanger:
 
     def _ask_for_all(self, to: Address) -> list[int]:
         """Ask for a whole view. Digests would hide a record that is no newer, but has another address."""
-        self._post.figures.exchanges += 1
+        self._post.stats.exchanges += 1
         number = self._post.sequence()
         self.admission.expect(number, is_from_seed=to in self.contacts)
         self._post.send(to, Kind.EXCHANGE, (number, 0, LARGEST_ID, []))

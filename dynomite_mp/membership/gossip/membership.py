@@ -32,7 +32,7 @@ from dynomite_mp.membership.gossip.guest_record import TextRecord, parse_record
 from dynomite_mp.membership.gossip.guests import Guest, Guests, records_of
 from dynomite_mp.membership.gossip.own_record import Identity, OwnRecord
 from dynomite_mp.membership.gossip.packets import BadMac, Kind, Packet, Writer, decode_any
-from dynomite_mp.membership.gossip.post import Figures, Happened, Outputs, Post
+from dynomite_mp.membership.gossip.post import Happened, Outputs, Post, Stats
 from dynomite_mp.membership.gossip.probe import NEVER_MS, Prober
 from dynomite_mp.membership.gossip.record import Address, BadUpdate, Liveness, Member, Profile, Update
 from dynomite_mp.membership.gossip.record import decode as decode_update
@@ -108,16 +108,16 @@ class Membership:
     def step(self, now_ms: int, source: Address, data: bytes) -> Outputs:
         """Handle a received datagram."""
         self._enter(now_ms)
-        figures = self._post.figures
-        figures.packets_in += 1
+        stats = self._post.stats
+        stats.packets_in += 1
         try:
             packet = decode_any(data, self._keys)
         except BadMac:
-            figures.bad_signatures += 1
+            stats.bad_signatures += 1
             self.stranger = source
             return self._finish()
         except BadUpdate:
-            figures.bad_packets += 1
+            stats.bad_packets += 1
             return self._finish()
         is_own = packet.sender == self.own.node_id and source == self.own.member.address  # a seed may be this node
         if is_own or not self._exchanger.admission.screen(source, packet):
@@ -162,7 +162,7 @@ class Membership:
     def take_guest_records(self, now_ms: int, records: list[TextRecord], bad: int) -> Outputs:
         """Handle the records that a Netflix Dynomite node has sent. `bad` counts those that could not be read."""
         self._enter(now_ms)
-        self._post.figures.bad_packets += bad > 0
+        self._post.stats.bad_packets += bad > 0
         for record in records:
             self._take_record(record, by_c=True)
         return self._finish()
@@ -210,8 +210,8 @@ class Membership:
     # -- reading -------------------------------------------------------------------------------------------------------
 
     @property
-    def figures(self) -> Figures:
-        return self._post.figures
+    def stats(self) -> Stats:
+        return self._post.stats
 
     @property
     def announced(self) -> bool:
@@ -259,8 +259,7 @@ class Membership:
         yield from (membership_topology.guest_row(g, s) for g, s in states if not g.is_c or s is NodeState.DOWN)
 
     def _hidden_guests(self) -> set[Guest]:
-        """Return the guests that are really members. A Netflix Dynomite node may take over from a member that is gone.
-        """
+        """Return the guests that are really members. A Netflix Dynomite node may replace a member that is gone."""
         own = self.own.member
         tokens = {(own.profile.dc, own.profile.rack, token) for token in own.profile.tokens}
         addresses = {own.address}
@@ -357,7 +356,7 @@ class Membership:
         try:
             update = decode_update(raw)
         except BadUpdate:
-            self._post.figures.bad_packets += 1
+            self._post.stats.bad_packets += 1
             return
         if update.node_id == self.own.node_id:
             self.own.hear(update, self.prober.health)
@@ -412,7 +411,7 @@ class Membership:
             if liveness is not Liveness.LEFT:
                 post.event(Happened.JOINED, member, liveness.name.lower())
         elif liveness is Liveness.DOWN and before[0] is not Liveness.DOWN:
-            post.figures.downs += 1
+            post.stats.downs += 1
             post.event(Happened.DOWN, member)
         elif liveness is Liveness.LEFT:
             post.event(Happened.LEFT, member)
@@ -449,7 +448,7 @@ class Membership:
             member.suspicion = Suspicion(self._timings, self._now_ms, living, update.by)
             self._suspects.add(update.node_id)
             self._post.rumours.put(update)
-            self._post.figures.suspicions += 1
+            self._post.stats.suspicions += 1
             self._post.event(Happened.SUSPECTED, member, f"by {update.by:x}")
 
     def _end_suspicions(self) -> None:
@@ -478,7 +477,7 @@ class Membership:
         late_ms = now_ms - self._wakeup_ms
         self._now_ms = now_ms
         if late_ms > self._timings.late_ms:
-            self._post.figures.late_wakeups += 1
+            self._post.stats.late_wakeups += 1
             self.prober.health.adjust(+1)
             self.prober.shift(late_ms)
             for node_id in self._suspects:

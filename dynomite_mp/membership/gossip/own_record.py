@@ -175,8 +175,7 @@ class OwnRecord:
     # -- what others say of this node ----------------------------------------------------------------------------------
 
     def hear(self, update: Update, health: LocalHealth) -> None:
-        """Handle an update about this node: an outdated record, an accusation to refute, or another node with its id.
-        """
+        """Handle an update about this node: an outdated record, an accusation to refute, or a node with its id."""
         member = self.member
         if update.boot >= self._identity.unknown_boot and self._is_original(update, update.profile):
             self._is_clone = True
@@ -209,7 +208,7 @@ class OwnRecord:
         self._change(full=not accused)
         if accused:
             health.adjust(+1)
-            self._post.figures.refutations += 1
+            self._post.stats.refutations += 1
             self._post.event(Happened.REFUTED, member, f"{update.liveness.name.lower()} by {update.by:x}")
 
     def _is_original(self, update: Update, profile: Profile | None) -> bool:

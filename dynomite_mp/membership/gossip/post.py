@@ -75,7 +75,7 @@ class Outputs:
 
 
 @dataclass(slots=True)
-class Figures:
+class Stats:
     """Gossip metrics, counted since the start."""
 
     packets_in: int = 0
@@ -97,7 +97,7 @@ class Post:
 
     def __init__(self, writer: Writer, view: View, timings: Timings, rng: "Random") -> None:
         self.rumours = Rumours()
-        self.figures = Figures()
+        self.stats = Stats()
         self._writer = writer
         self._view = view
         self._timings = timings
@@ -136,8 +136,8 @@ class Post:
         changes = self._view.address_changes.get(self._writer.sender, 0)
         data = self._writer.encode(kind, self._view.fingerprint, body, rumours, (address, changes))
         self._outputs.packets.append((to, data))
-        self.figures.packets_out += 1
-        self.figures.bytes_out += len(data)
+        self.stats.packets_out += 1
+        self.stats.bytes_out += len(data)
 
     def _times_told(self) -> int:
         population = len(self._view.present())

@@ -114,7 +114,7 @@ class Prober:
         probe = Probe(self._post.sequence(), member.node_id, now_ms, self.health.scale(answer_ms))
         self._pending[probe.seq] = probe
         self._targets.add(member.node_id)
-        self._post.figures.probes += 1
+        self._post.stats.probes += 1
         self._post.send(member.address, Kind.PING, (probe.seq, member.node_id), member)
 
     def call(self, address: Address, member: Member | None, now_ms: int) -> None:
@@ -131,7 +131,7 @@ class Prober:
         if isinstance(question, Probe):
             self._targets.discard(question.target)
             if responder != question.target:
-                self._post.figures.probes_failed += 1
+                self._post.stats.probes_failed += 1
                 return question.target
             self.health.adjust(-1)
             member = self._view.members.get(responder)
@@ -199,7 +199,7 @@ class Prober:
         probe.due_ms = now_ms + self.health.scale(self._timings.relay_ms)
 
     def _give_up(self, probe: Probe) -> None:
-        self._post.figures.probes_failed += 1
+        self._post.stats.probes_failed += 1
         # If relays do not answer at all, or there are none, the fault may be on this side.
         self.health.adjust(probe.asked - probe.nacks if probe.asked else 1)
 

@@ -175,7 +175,7 @@ def decode(plain: Any) -> Update:
     if not is_id(node_id) or not (by == 0 or is_id(by)) or edition > incarnation:
         raise BadUpdate("update holds a wrong id or edition")
     if not isinstance(hints, dict) or len(hints) > HINTS_LIMIT or not all(map(_is_hint, hints.items())):
-        raise BadUpdate("update holds wrong hint figures")
+        raise BadUpdate("update holds wrong hint counts")
     try:
         return Update(
             node_id, boot, incarnation, Liveness(liveness), NodeState(state), edition, hints, by,

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from tests.accept.active.paced import Words, paced
-from tests.kit.cluster import Cluster, figures
+from tests.kit.cluster import Cluster, counters_of
 from tests.kit.faults import FAULTS, running_stage
 from tests.kit.one_node import SKIPPED, Findings
 
@@ -105,7 +105,7 @@ def main(argv: Sequence[str]) -> int:
             for replies in paced((one, other), load.draw, options.partition_rate, options.partition_seconds):
                 for words, reply in replies:
                     load.note(words, reply)
-        strike.mend()
+        strike.heal()
         seconds, problems = seconds_until_equal(cluster)
         rate = (load.acknowledged + load.errors.total()) / options.partition_seconds / 2
         findings.check(rate > 0.98 * options.partition_rate, f"{rate:.0f} writes a second were sent to each side")
@@ -115,7 +115,7 @@ def main(argv: Sequence[str]) -> int:
         findings.check(seconds <= LIMIT_S, f"the comparison ended {seconds:.1f} s after the partition")
         counts, elements = load.losses(cluster)
         findings.check(not (counts or elements), f"{counts} counters or streams and {elements} list elements are wrong")
-        incomplete = sum(figures(node)["log_incomplete_merges"] for node in cluster.nodes)
+        incomplete = sum(counters_of(node)["log_incomplete_merges"] for node in cluster.nodes)
         findings.check(not incomplete, f"{incomplete} merges were incomplete")
         findings.check(not any("Traceback" in node.log() for node in cluster.nodes), "no defect in the nodes' logs")
     return findings.code

@@ -18,7 +18,7 @@ from tests.kit import rdb_values as kit
 from tests.kit import tls
 from tests.kit.certificates import Authority
 from tests.kit.cluster import running_cluster
-from tests.kit.load.disk_store import Engines, lacks
+from tests.kit.load.disk_store import Engines, missing_for
 from tests.kit.nodes import CLIENT_PORT, STATS_PORT, AddressBlock, Nodes, wait_for
 from tests.kit.one_node import Findings
 from tests.kit.transfers import Command, Writer, at, fails, redis_cluster, succeeds, tool, url_of, use_server
@@ -238,8 +238,8 @@ def main(argv: Sequence[str]) -> int:
     checks = {check.__name__.replace("_", " "): check for check in simple}
     checks |= {f"following {managed.identify(binary).label}": partial(following, binary) for binary in kit.servers()}
     for engine in ENGINES:
-        if lacks(engine):
-            print(f"     {engine} is left out: {lacks(engine)}")
+        if missing_for(engine):
+            print(f"     {engine} is left out: {missing_for(engine)}")
         else:
             checks[f"the engine {engine}"] = partial(disk_engine, engine)
     for name, check in checks.items():

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from dynomite_mp.client.hashing import murmur
 from dynomite_mp.membership.token import hash_key
-from tests.kit.cluster import figures, running_cluster
+from tests.kit.cluster import counters_of, running_cluster
 from tests.kit.one_node import Findings, options
 
 TOPIC = "client"
@@ -62,7 +62,7 @@ def main(argv: Sequence[str]) -> int:
         findings.check(packages == {"dynomite-mp-client", "redis"}, f"it installs {sorted(packages)}")
         with running_cluster({"dc1": {"r1": "oo"}}) as cluster:
             subprocess.run([python, "-c", USE, cluster.nodes[0].host], check=True, cwd=folder, env=plain)
-            forwarded = sum(figures(node)["forwarded_requests"] for node in cluster.nodes)
+            forwarded = sum(counters_of(node)["forwarded_requests"] for node in cluster.nodes)
         findings.check(not forwarded, f"by Python's own hash {forwarded} of 1000 requests are forwarded")
         os.environ.pop("PYTHONPATH", None)
         for theirs, ours in IMPORTS.items():

@@ -23,7 +23,7 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.bench.redis_benchmark import find_benchmark
-from tests.kit.cluster import Cluster, figures, running_cluster, target
+from tests.kit.cluster import Cluster, counters_of, running_cluster, target
 from tests.kit.faults import signal_all
 from tests.kit.load import process_tree
 from tests.kit.load.steady import SteadyLoad, SteadyPlan, SteadyResult
@@ -116,14 +116,14 @@ def check_memory(cluster: Cluster, findings: Findings, seconds: float) -> None:
         node.wait()
     nodes = here(cluster)
     samples: dict[Node, list[float]] = {node: [] for node in nodes}
-    before = {node: figures(node)["write_requests"] for node in nodes}
+    before = {node: counters_of(node)["write_requests"] for node in nodes}
     started = time.monotonic()
     with flood(nodes):
         while time.monotonic() - started < seconds:
             time.sleep(min(5.0, seconds / 20))
             for node in nodes:
                 samples[node].append(process_tree.pss_bytes(own_pids(node)) / MB)
-    written = sum(figures(node)["write_requests"] - before[node] for node in nodes)
+    written = sum(counters_of(node)["write_requests"] - before[node] for node in nodes)
     elapsed = time.monotonic() - started
     print(f"{written} writes in {elapsed:.0f} s, {written / elapsed:.0f} a second")
     for node in nodes:

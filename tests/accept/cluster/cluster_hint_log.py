@@ -20,7 +20,7 @@ from tests.kit.cluster import running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, wait_for
 from tests.kit.one_node import Findings
-from tests.kit.scenarios.hint_log import LAYOUT, VALUE, lane, past_the_bound, stop, stopped_replica, write
+from tests.kit.scenarios.hint_log import LAYOUT, VALUE, hint_row, past_the_bound, stop, stopped_replica, write
 
 TOPIC = "cluster"
 TITLE = "the hint log past its bound, torn, damaged, and on a full disk"
@@ -33,7 +33,7 @@ def log_files(node: Node) -> list[Path]:
 def torn_and_damaged(findings: Findings, count: int) -> None:
     with stopped_replica() as (near, away):
         errors = write(near, count)
-        wait_for(lambda: lane(near).get("records", 0) >= count, 15, "the writes to be kept")
+        wait_for(lambda: hint_row(near).get("records", 0) >= count, 15, "the writes to be kept")
         signal_all(near.processes(), signal.SIGKILL)
         near.wait()
         [path] = log_files(near)
@@ -42,9 +42,9 @@ def torn_and_damaged(findings: Findings, count: int) -> None:
         kept[flipped] ^= 0x10
         path.write_bytes(kept[:-7])
         near.start()
-        row = wait_for(lambda: lane(near).get("dirty") and lane(near), 15, "the damage to be seen")
+        row = wait_for(lambda: hint_row(near).get("dirty") and hint_row(near), 15, "the damage to be seen")
         signal_all(away.processes(), signal.SIGCONT)
-        wait_for(lambda: not lane(near).get("records"), 60, "the rest to be brought")
+        wait_for(lambda: not hint_row(near).get("records"), 60, "the rest to be brought")
         with away.store() as store:
             values = {store.call("GET", f"key:{number}") for number in range(count)}
         findings.check(
@@ -69,10 +69,12 @@ def full_disk(findings: Findings, count: int) -> None:
             cluster.wait_connected()
             stop(cluster)
             errors = write(near, count)
-            row = wait_for(lambda: lane(near).get("records", 0) >= count and lane(near), 15, "the writes to be kept")
+            row = wait_for(
+                lambda: hint_row(near).get("records", 0) >= count and hint_row(near), 15, "the writes to be kept"
+            )
             near.logged("are kept in memory")
             signal_all(away.processes(), signal.SIGCONT)
-            wait_for(lambda: not lane(near).get("records"), 60, "the writes to be brought")
+            wait_for(lambda: not hint_row(near).get("records"), 60, "the writes to be brought")
             with away.store() as store:
                 brought = sum(store.call("EXISTS", f"key:{number}") for number in range(count))
             findings.check(

@@ -61,7 +61,7 @@ async def node(number: int, count: int) -> None:
     closed = asyncio.get_running_loop().create_future()
     asyncio.get_running_loop().add_reader(0, lambda: closed.done() or closed.set_result(None))
     await closed
-    figures = gossip.membership.figures
+    figures = gossip.membership.stats
     used = os.times()
     say(
         event="END", other=0, cpu_s=used.user + used.system, packets=figures.packets_in + figures.packets_out,

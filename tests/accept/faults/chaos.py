@@ -179,7 +179,7 @@ class Chaos:
             if self.options.tls:
                 self._renew_certificates(victim)
             time.sleep(lasts_s)
-            strike.mend()
+            strike.heal()
             mended_s = self.loads[0].now_s()
             for node in strike.restarted:
                 node.wait_ready(60)

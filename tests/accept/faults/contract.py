@@ -20,7 +20,7 @@ from dynomite_mp.datastore.engines import ENGINES
 from tests.kit.cluster import LAYOUTS, LEVELS
 from tests.kit.faults import FAULTS, RECOVERY_FAULTS, Cuts, HintDisks, Stage, running_stage
 from tests.kit.load import memcache_history
-from tests.kit.load.disk_store import giving_datastore, lacks
+from tests.kit.load.disk_store import giving_datastore, missing_for
 from tests.kit.nodes import Node
 from tests.kit.one_node import SKIPPED, Findings
 from tests.kit.operations import UNKNOWN_TEXT, Outcome
@@ -115,8 +115,8 @@ def stage_of(options: argparse.Namespace) -> Iterator[Stage]:
 
 def main(argv: Sequence[str]) -> int:
     options = parsed(argv)
-    if options.datastore in ENGINES and lacks(options.datastore):
-        print(f"this needs: {lacks(options.datastore)}")
+    if options.datastore in ENGINES and missing_for(options.datastore):
+        print(f"this needs: {missing_for(options.datastore)}")
         return SKIPPED
     options.faults = [*options.faults, *((*RECOVERY_FAULTS, "full") if options.recovery else ())]
     with stage_of(options) as stage:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from dynomite_mp.datastore import managed
 from dynomite_mp.datastore.engines import ENGINES
-from tests.kit.load.disk_store import lacks
+from tests.kit.load.disk_store import missing_for
 from tests.kit.one_node import Findings
 from tests.kit.rdb_values import servers
 from tests.kit.scenarios import differential, memcached_differential
@@ -30,8 +30,8 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(list(argv))
     findings = Findings()
     for binary in options.server or (*servers(), "memcached", *ENGINES):
-        if binary in ENGINES and lacks(binary):
-            findings.check(False, f"{binary} did not run: {lacks(binary)}")
+        if binary in ENGINES and missing_for(binary):
+            findings.check(False, f"{binary} did not run: {missing_for(binary)}")
             continue
         if binary == "memcached":
             sent, problems = memcached_differential.run(options.commands, options.seed)

@@ -41,7 +41,7 @@ def one_round(stage: Stage, fault: str, level: str, number: int) -> tuple[int, f
         strike = FAULTS[fault](stage, victim, random.Random(number))
         time.sleep(AFTER_S)
     pause_s = max(op.end_s - op.start_s for op in workloads.history if op.end_s > struck_s)
-    strike.mend()
+    strike.heal()
     victim.wait_ready()
     settled_s = driver.now_s()
     driver.read_all()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import psutil
 
-from tests.kit.cluster import LAYOUTS, Cluster, figures, many, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, many, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Node, Resp, wait_for
 from tests.kit.one_node import Findings
@@ -97,7 +97,7 @@ def check_large(findings: Findings, megabytes: int, fields: int) -> None:
             store.call("HSET", "hash", *(word for one in range(first, first + 10_000) for word in (b"f%d" % one, one)))
 
     with cluster_with(fill) as (cluster, leader, victim):
-        elections, stop = sum(figures(node)["log_elections"] for node in cluster.nodes), threading.Event()
+        elections, stop = sum(counters_of(node)["log_elections"] for node in cluster.nodes), threading.Event()
         replies: dict[str, list[object]] = {"APPEND string x": [], "HINCRBY hash n 1": [], "INCR other": []}
 
         def write(command: str) -> None:
@@ -117,7 +117,7 @@ def check_large(findings: Findings, megabytes: int, fields: int) -> None:
         cluster.wait_leading()
         errors = [one for own in replies.values() for one in own if not isinstance(one, int)]
         findings.check(not errors, f"synced in {took_s:.1f} s; {sum(map(len, replies.values()))} writes, {errors[:3]=}")
-        elections = sum(figures(node)["log_elections"] for node in cluster.nodes) - elections
+        elections = sum(counters_of(node)["log_elections"] for node in cluster.nodes) - elections
         findings.check(not elections, f"{elections} elections")
         asked = [(b"STRLEN", b"string"), (b"BITCOUNT", b"string"), (b"HLEN", b"hash"), (b"HGET", b"hash", b"n")]
         with leader.store() as one, victim.store() as other:

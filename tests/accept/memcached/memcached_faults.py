@@ -153,7 +153,7 @@ def of_chaos(stage: Stage, rng: random.Random) -> list[Fault]:
         def fault(node: Node, _store: BareMemcached) -> Iterator[None]:
             strike = act(stage, node, rng)
             yield
-            strike.mend()
+            strike.heal()
             node.wait_ready(60)
 
         return fault

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterable, Sequence
 
 from tests.accept.memcached.memcached_faults import Stores, cluster_with_stores
-from tests.kit.cluster import LAYOUTS, Cluster, figures, is_normal, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, is_normal, running_cluster
 from tests.kit.faults import Cuts, both_ways, signal_all
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import Node, wait_for
@@ -75,7 +75,7 @@ def full_sync(cluster: Cluster, stores: Stores, count: int) -> str:
     began_s, longest_s = time.monotonic(), 0.0
     with Text(leader.host) as client:
         client.set(b"turns", b"0")
-        while figures(victim).get("log_synced_keys", 0) < count or not is_normal(victim):
+        while counters_of(victim).get("log_synced_keys", 0) < count or not is_normal(victim):
             asked_s = time.monotonic()
             assert client.call(b"incr turns 1")[:-2].isdigit() and asked_s < began_s + 120
             longest_s = max(longest_s, time.monotonic() - asked_s)
@@ -128,7 +128,7 @@ def eviction(count: int) -> str:
         for node in cluster.nodes:
             with store_of(node) as store:
                 assert b"STAT evictions 0\r" not in store.call(b"stats") and len(store.get(hot)) == len(hot), node
-            assert not figures(node).get("log_full_syncs") and "Traceback" not in node.log()
+            assert not counters_of(node).get("log_full_syncs") and "Traceback" not in node.log()
     return "items that are read through one rack are evicted in none, and eviction causes no full sync"
 
 

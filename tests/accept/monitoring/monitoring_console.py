@@ -57,7 +57,7 @@ def check_failure(stage: Stage, page: Page, findings: Findings, shoot: Callable[
     page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark"}])
     findings.check(page.value("document.documentElement.scrollWidth <= innerWidth"), "the page fits a phone")
     shoot("phone-dark")
-    strike.mend()
+    strike.heal()
     wait_text(page, "#verdict", "HEALTHY")
 
 
@@ -72,7 +72,7 @@ def check_failover(stage: Stage, page: Page, findings: Findings, shoot: Callable
         is_green = page.text(f"[data-node='{asked.conf['dyn_listen']}'].healthy")
         findings.check(not is_green, "an isolated node is not green")
         shoot("isolated")
-        strike.mend()
+        strike.heal()
         wait_text(page, "#verdict", "HEALTHY")
         wait_text(page, "#timeline", f"{asked.conf['dyn_listen']} is reachable again")
     page.call("Page.reload")

@@ -76,7 +76,7 @@ def try_fault(stage: Stage, fault: str, findings: Findings) -> None:
     except AssertionError:
         text, named_s, code = str(document(asked, "/health/cluster")["findings"]), float("inf"), 0
     finally:
-        strike.mend()
+        strike.heal()
     mended_s = time.monotonic()
     wait_for(lambda: is_healthy(asked), 90, f"a healthy cluster after {fault}", POLL_S)
     findings.check(

@@ -32,7 +32,7 @@ import redis
 
 from tests.kit import tls
 from tests.kit.certificates import Authority
-from tests.kit.cluster import LAYOUTS, figures, running_cluster
+from tests.kit.cluster import LAYOUTS, counters_of, running_cluster
 from tests.kit.load.disk_store import MariaDB
 from tests.kit.load.memcache_client import BareMemcached
 from tests.kit.nodes import REPO, AddressBlock, Nodes, wait_for
@@ -104,7 +104,7 @@ def clients(ca, findings):
 
 
 def failovers(cluster):
-    return sum(figures(node)[name] for node in cluster.nodes for name in FAILOVER_COUNTERS)
+    return sum(counters_of(node)[name] for node in cluster.nodes for name in FAILOVER_COUNTERS)
 
 
 def switch(_ca, findings):

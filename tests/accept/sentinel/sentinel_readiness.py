@@ -37,7 +37,7 @@ def check_haproxy(stage: Stage, findings: Findings) -> None:
                 begin_s, strike = time.monotonic(), FAULTS[name](stage, victim, random.Random(0))
                 time.sleep(FAULT_S)
                 pause_s = max(longest_pause(one.acknowledged_s, begin_s, time.monotonic()) for one in clients)
-                strike.mend()
+                strike.heal()
             findings.check(pause_s <= MOVED_S, f"{name} of {victim.conf['rack']}: served again after {pause_s:.1f} s")
 
 

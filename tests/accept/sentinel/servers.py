@@ -42,7 +42,7 @@ class Nodes:
 
     def strike(self, fault: str, host: str) -> Mend:
         name = {"kill": "kill-node", "pause": "pause-node"}.get(fault, fault)
-        return FAULTS[name](self._stage, self._nodes[host], random.Random(0)).mend
+        return FAULTS[name](self._stage, self._nodes[host], random.Random(0)).heal
 
     def is_whole(self) -> bool:
         return all(passes(node, "synced") for node in self._nodes.values())

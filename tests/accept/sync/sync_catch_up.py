@@ -103,7 +103,7 @@ def outage(stage: Stage, way: str, seconds: float, goes_on: bool, findings: Find
         time.sleep(seconds)
         if not goes_on:
             loading.close()
-        strike.mend()
+        strike.heal()
         for node in strike.restarted:
             node.wait_ready(60)
         mended_s = time.monotonic()

@@ -9,7 +9,7 @@ from dynomite_mp.replication.log.stored_state import ballot_in
 from tests.kit import damage
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import document
-from tests.kit.cluster import LAYOUTS, contents, figures, is_normal, running_cluster
+from tests.kit.cluster import LAYOUTS, contents, counters_of, is_normal, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import Command, at, fails, succeeds, tool
 
@@ -41,11 +41,11 @@ def follower(cluster):
 
 def flush_datastore(node):
     """Return the time of the flush, once the node has all keys again."""
-    syncs = figures(node)["log_full_syncs"]
+    syncs = counters_of(node)["log_full_syncs"]
     with node.store() as store:
         store.call("FLUSHALL")
     flushed_ms = now_ms()
-    wait_for(lambda: figures(node)["log_full_syncs"] > syncs and len(contents(node)) == KEYS, 60, "the full sync")
+    wait_for(lambda: counters_of(node)["log_full_syncs"] > syncs and len(contents(node)) == KEYS, 60, "the full sync")
     wait_for(lambda: is_normal(node), 60, "the state NORMAL")
     return flushed_ms
 

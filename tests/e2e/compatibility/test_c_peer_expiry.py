@@ -1,7 +1,7 @@
 """What a C node in another rack is sent: commands with the arguments that it knows, lest it closes the connection."""
 
 from tests.e2e.compatibility.test_c_peer_resp3 import PlayedCNode
-from tests.kit.cluster import figures
+from tests.kit.cluster import counters_of
 from tests.kit.nodes import PEER_PORT, AddressBlock, Nodes, wait_for
 
 
@@ -12,7 +12,7 @@ def test_an_expiry_stays_as_the_client_said_it(nodes: Nodes, block: AddressBlock
             datacenter="dc1", rack="r1", tokens="0", datastore_persistence="none", enable_gossip=False,
             dyn_seeds=[f"{played.host}:{PEER_PORT}:r2:dc1:0"],
         ).start()  # fmt: skip
-        wait_for(lambda: figures(node)["peer_connections"] >= 1, 20, "the C node to be connected")
+        wait_for(lambda: counters_of(node)["peer_connections"] >= 1, 20, "the C node to be connected")
         with node.connect() as client:
             client.call("SET", "key", "value")
             wait_for(lambda: isinstance(client.call("DUMP", "key"), bytes), what="reads of its own datastore")

@@ -13,7 +13,7 @@ from dynomite_mp.membership.token import hash_key
 from dynomite_mp.protocol.dnode.frames import DnodeFramer, encode_frame
 from dynomite_mp.protocol.dnode.header import DNODE_REQ, DNODE_RES
 from dynomite_mp.protocol.redis.framer import frame_requests
-from tests.kit.cluster import figures
+from tests.kit.cluster import counters_of
 from tests.kit.nodes import PEER_PORT, AddressBlock, Node, Nodes, wait_for
 
 HALF = 2**31
@@ -79,7 +79,7 @@ def pair(nodes: Nodes, block: AddressBlock) -> Iterator[Node]:
             datacenter="dc1", rack="r1", tokens="0", datastore_persistence="none", enable_gossip=False,
             dyn_seeds=[f"{played.host}:{PEER_PORT}:r1:dc1:{HALF}"],
         ).start()  # fmt: skip
-        wait_for(lambda: figures(node)["peer_connections"] >= 1, 20, "the C node to be connected")
+        wait_for(lambda: counters_of(node)["peer_connections"] >= 1, 20, "the C node to be connected")
         yield node
     finally:
         played.close()

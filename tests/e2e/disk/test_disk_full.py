@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from dynomite_mp.datastore.engines import ENGINES, DiskOptions
-from tests.kit.load.disk_store import DiskStore, lacks
+from tests.kit.load.disk_store import DiskStore, missing_for
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios import disk_full
 
@@ -29,8 +29,8 @@ def test_no_acknowledged_write_is_lost_and_the_engine_recovers(disk, engine):
     On a busy machine, periodic checkpoints keep each one small. All other checks still run then, and the last test of
     this file makes each engine fail without a race.
     """
-    if lacks(engine):
-        pytest.skip(lacks(engine))
+    if missing_for(engine):
+        pytest.skip(missing_for(engine))
     with DiskStore(engine, disk.directory / "store", cache_bytes=256 << 20) as store:
         ledger, identity = disk_full.Ledger(store, 4000), store.figure("run_id")
         missed = ""
@@ -71,8 +71,8 @@ def test_a_write_that_is_larger_than_the_free_space_is_refused(disk):
 
 @pytest.mark.parametrize("name", ON_FILES)
 def test_an_engine_whose_write_has_failed_is_read_meanwhile_and_writes_again_once_it_is_reopened(disk, name):
-    if lacks(name):
-        pytest.skip(lacks(name))
+    if missing_for(name):
+        pytest.skip(missing_for(name))
     options = DiskOptions(name, disk.directory, "", "", "", 16 << 20, 1000)
     engine = importlib.import_module(ENGINES[name].module).Opened(options)
     old, new = (sorted((os.urandom(20), os.urandom(3000)) for _ in range(4000)) for _ in range(2))

@@ -16,11 +16,11 @@ import pytest
 from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk.engines import mysql, mysql_lease
 from dynomite_mp.errors import StoreError
-from tests.kit.load.disk_store import DiskStore, MariaDB, lacks
+from tests.kit.load.disk_store import DiskStore, MariaDB, missing_for
 from tests.kit.nodes import CLIENT_PORT, AddressBlock, wait_for
 from tests.kit.scenarios import disk_positions
 
-pytestmark = pytest.mark.skipif(bool(lacks("mysql")), reason=lacks("mysql"))
+pytestmark = pytest.mark.skipif(bool(missing_for("mysql")), reason=missing_for("mysql"))
 
 
 class Server:

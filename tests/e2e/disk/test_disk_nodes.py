@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from tests.kit.cluster import figures, many, running_cluster
+from tests.kit.cluster import counters_of, many, running_cluster
 from tests.kit.freezing import freeze
 from tests.kit.load.disk_store import Engines
 from tests.kit.nodes import wait_for
@@ -36,7 +36,7 @@ def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
         freeze(pid)
         with first.connect() as client:
             client.send_raw(b"".join(b"INCR %d\r\n" % number for number in range(20)))
-            wait_for(lambda: figures(first)["client_write_requests"] > 1)
+            wait_for(lambda: counters_of(first)["client_write_requests"] > 1)
             os.kill(pid, signal.SIGKILL)
             assert [client.reply() for _ in range(20)] == [1] * 20
         wait_for(lambda: victim.pid_of("datastore") not in (0, pid) and disk_kills.identity_of(victim))

@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from dynomite_mp.disk.journal import segments_in
-from tests.kit.load.disk_store import DiskStore, lacks
+from tests.kit.load.disk_store import DiskStore, missing_for
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.disk_positions import verdict, write_round
 
@@ -27,8 +27,8 @@ CheckedEngine.write = failing_once
 @pytest.mark.parametrize("how", ["in place", "before a reopen"])
 @pytest.mark.parametrize("engine", ["lmdb", "berkeleydb"])
 def test_the_store_ends_and_starts_from_the_position_of_the_copy(engine, how, tmp_path):
-    if lacks(engine):
-        pytest.skip(lacks(engine))
+    if missing_for(engine):
+        pytest.skip(missing_for(engine))
     store, copy, trigger = DiskStore(engine, tmp_path / "store"), tmp_path / "copy", tmp_path / "trigger"
     store.preamble, files = FAILING.format(trigger=str(trigger)), store.options.engine_directory
     with store:

@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.datastore.disk_notices import SNAPSHOT
 from tests.kit.cluster import many
-from tests.kit.load.disk_store import lacks, running_store
+from tests.kit.load.disk_store import missing_for, running_store
 from tests.kit.nodes import wait_for
 
 KEYS = 300
@@ -22,8 +22,8 @@ def content(client, key):
 
 @pytest.mark.parametrize("engine", ["lmdb", "rocksdb", "leveldb", "berkeleydb", "mysql"])
 def test_later_writes_and_flushes_do_not_change_it(engine, tmp_path):
-    if lacks(engine):
-        pytest.skip(lacks(engine))
+    if missing_for(engine):
+        pytest.skip(missing_for(engine))
     rng, pages = random.Random(1), []
     with running_store(engine, tmp_path) as store, store.connect() as client, store.connect() as reader:
         for at in range(KEYS):

@@ -2,7 +2,7 @@
 
 import signal
 
-from tests.kit.cluster import figures, lead_first, many, running_cluster
+from tests.kit.cluster import counters_of, lead_first, many, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import wait_for
 
@@ -14,10 +14,10 @@ def test_a_watch_and_a_read_that_are_on_their_way_to_a_lead_that_ends():
         with other.connect() as beginning, other.connect() as reading:
             assert [reading.call("INCR", "k"), reading.call("WATCH", "k")] == [1, b"OK"]
             signal_all(processes := lead.processes(), signal.SIGSTOP)
-            before = figures(other)["peer_requests"]
+            before = counters_of(other)["peer_requests"]
             beginning.send("WATCH", "k")
             reading.send("GET", "k")
-            wait_for(lambda: figures(other)["peer_requests"] >= before + 2)
+            wait_for(lambda: counters_of(other)["peer_requests"] >= before + 2)
             signal_all(processes, signal.SIGKILL)
             assert [beginning.reply(), reading.reply()] == [b"OK", b"1"]
             ends = [many(client, [(b"MULTI",), (b"INCR", b"k"), (b"EXEC",)])[2] for client in (beginning, reading)]

@@ -8,7 +8,7 @@ from typing import Any
 import hiredis
 import pytest
 
-from tests.kit.cluster import LAYOUTS, Cluster, figures, roles
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, roles
 from tests.kit.faults import FAULTS, Stage, running_stage
 from tests.kit.nodes import Node, Resp, wait_for
 
@@ -33,7 +33,7 @@ def fault(stage: Stage, name: str, victim: Node) -> Iterator[None]:
     try:
         yield
     finally:
-        strike.mend()
+        strike.heal()
     for node in strike.restarted:
         node.wait_ready()
 
@@ -60,7 +60,7 @@ def stored(node: Node, *words: Any) -> Any:
 
 
 def total(cluster: Cluster, counter: str) -> int:
-    return sum(figures(node)[counter] for node in cluster.nodes)
+    return sum(counters_of(node)[counter] for node in cluster.nodes)
 
 
 def is_error(reply: Any, text: str = "") -> bool:

@@ -16,7 +16,7 @@ from dynomite_mp.enums import DataStore
 from dynomite_mp.workers.base import DatastoreAddress
 from dynomite_mp.workers.io.commands.evictions import add_flags
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total, wait_role
-from tests.kit.cluster import contents, figures, is_normal, many, roles
+from tests.kit.cluster import contents, counters_of, is_normal, many, roles
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.load.disk_store import Engines
 from tests.kit.nodes import Resp, wait_for
@@ -69,7 +69,7 @@ def test_a_node_that_returns_empty_gets_every_value_database_and_function():
             write(other, [("RPUSH", "long", number) for number in range(100)])
         assert leader.call("LLEN", "long") == 20_100
         wait_role(leader, "follower")
-        assert figures(leader)["log_full_syncs"] == 1
+        assert counters_of(leader)["log_full_syncs"] == 1
         assert cluster.replica_problems() == cluster.replica_problems(database=3) == []
         wait_for(lambda: stored(leader, "FUNCTION", "LIST"), 30, "the function library")
 
@@ -126,7 +126,7 @@ def test_a_full_sync_from_a_newer_datastore_uses_a_form_that_the_older_one_takes
         with fault(stage, "kill-node", node):
             write(first, [*VALUES, *STREAM])
         wait_role(node, "follower")
-        assert figures(node)["log_full_syncs"] == 1
+        assert counters_of(node)["log_full_syncs"] == 1
         with first.store() as source, node.store() as copy:
             for key in contents(first):
                 assert whole(copy, key)["value"] == whole(source, key)["value"], key
@@ -142,7 +142,7 @@ def test_a_full_sync_as_a_restricted_user_falls_back_or_reports_the_key(denied):
         for one in cluster.nodes:
             assert stored(one, "ACL", "SETUSER", "default", f"-{denied}") == b"OK"
         stored(node, "FLUSHALL")
-        wait_for(lambda: figures(node)["log_full_syncs"] and is_normal(node), 30, "a full sync")
+        wait_for(lambda: counters_of(node)["log_full_syncs"] and is_normal(node), 30, "a full sync")
         cluster.wait_equal()
 
         write(leader, STREAM)  # ordinary commands cannot express a consumer group
@@ -226,7 +226,7 @@ def test_racks_with_different_disk_engines_survive_a_kill_and_sync_from_each_oth
                 write(other, [("INCR", "n"), ("RPOP", "list"), ("EVAL", "redis.call('incr', KEYS[1])", 1, "m")])
             cluster.wait_equal()
             cluster.wait_leading()
-            assert figures(node)["log_full_syncs"] == 0
+            assert counters_of(node)["log_full_syncs"] == 0
             with fault(stage, "term-node", node):
                 shutil.rmtree(Path(node.conf["data_dir"]) / "datastore")
             wait_role(node, "follower")
@@ -255,7 +255,7 @@ def test_values_of_many_megabytes_are_replicated_and_synced():
         write(other, [("SET", "string", value), ("RPUSH", "list", value), ("RPUSH", "list", value)])
         stage.cluster.wait_equal()
         stored(node, "FLUSHALL")
-        wait_for(lambda: figures(node)["log_full_syncs"] and is_normal(node), 60, "a full sync")
+        wait_for(lambda: counters_of(node)["log_full_syncs"] and is_normal(node), 60, "a full sync")
         with other.connect(30) as client:
             assert client.call("LPOP", "list") == value
         stage.cluster.wait_equal()

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total, wait_role
-from tests.kit.cluster import figures, is_normal, rack_of, rest
+from tests.kit.cluster import counters_of, is_normal, rack_of, rest
 from tests.kit.nodes import wait_for
 
 
@@ -81,7 +81,7 @@ def test_a_key_whose_expiry_was_extended_is_whole_at_a_node_that_returns_after_t
             assert (leader.call("EXPIRE", "hash", 600), leader.call("HSET", "hash", "new", 2)) == (1, 1)
             wait_for(lambda: not stored(node, "EXISTS", "hash"))
         wait_role(node, "follower")
-        assert stored(node, "HLEN", "hash") == 2 and figures(node)["log_full_syncs"] == 0
+        assert stored(node, "HLEN", "hash") == 2 and counters_of(node)["log_full_syncs"] == 0
         stage.cluster.wait_equal()
 
 
@@ -115,7 +115,7 @@ def test_a_forced_election_lets_the_last_rack_lead_and_a_new_rack_follow_it():
                 assert "OK" in rest(node, "/election/force")
                 wait_role(node, "leader")
             wait_role(replaced, "follower")
-            assert (client.call("INCR", "n"), figures(node)["log_unclean_elections"]) == (3, 1)
+            assert (client.call("INCR", "n"), counters_of(node)["log_unclean_elections"]) == (3, 1)
         stage.cluster.wait_leading()
         assert [stored(one, "GET", "n") for one in stage.cluster.nodes] == [b"3"] * 3
 

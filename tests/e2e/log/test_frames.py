@@ -1,7 +1,7 @@
 """How the log's frames travel between the nodes of a datacenter."""
 
 from tests.e2e.log.stage import PATIENT, at_level, fault, leader_first, log_stage, total
-from tests.kit.cluster import figures
+from tests.kit.cluster import counters_of
 from tests.kit.nodes import wait_for
 
 WRITES = 300
@@ -21,7 +21,7 @@ def test_frames_get_no_replies():
 def test_an_idle_node_notices_an_unresponsive_peer_and_its_return():
     with log_stage() as stage:
         _, node, victim = leader_first(stage.cluster)
-        before = figures(node)["peer_ejects"]
+        before = counters_of(node)["peer_ejects"]
         with fault(stage, "pause-node", victim):
-            wait_for(lambda: figures(node)["peer_ejects"] > before, 30, "the peer to be unresponsive")
+            wait_for(lambda: counters_of(node)["peer_ejects"] > before, 30, "the peer to be unresponsive")
         wait_for(lambda: not any(peer["is_silent"] for peer in node.status()["peers"]), 30, "the peer to be back")

@@ -7,7 +7,7 @@ from itertools import takewhile
 import psutil
 import pytest
 
-from tests.kit.cluster import LAYOUTS, figures
+from tests.kit.cluster import LAYOUTS, counters_of
 from tests.kit.faults import FAULTS, running_stage, signal_all
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
@@ -26,10 +26,10 @@ def test_a_repeated_read_does_not_find_a_later_write(read):
             client.call(b"add n 0 0 1\r\n0")
             client.sock.settimeout(60)
             stores = [psutil.Process(node.pid_of("datastore")) for node in stage.others(leader)]
-            before = figures(leader)["log_executed_requests"]
+            before = counters_of(leader)["log_executed_requests"]
             signal_all(stores, signal.SIGSTOP)  # the followers get entries, but the leader cannot reply
             client.sock.sendall(b"%b\r\nincr n 1\r\n" % read * PAIRS + b"mn\r\n")
-            wait_for(lambda: figures(leader)["log_executed_requests"] > before, 30)
+            wait_for(lambda: counters_of(leader)["log_executed_requests"] > before, 30)
             FAULTS["kill-node"](stage, leader, random.Random(0))
             signal_all(stores, signal.SIGCONT)
             with client.sock.makefile("rb") as stream:

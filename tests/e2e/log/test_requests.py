@@ -10,7 +10,7 @@ import pytest
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, leader_first, log_stage, stored, total
-from tests.kit.cluster import LEVELS, figures, many, rest, running_cluster
+from tests.kit.cluster import LEVELS, counters_of, many, rest, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.encryption_key import make_key
@@ -66,9 +66,9 @@ def test_a_request_does_not_wait_behind_all_of_another_client_s_pipeline(cluster
         os.kill(pid := leader.pid_of("datastore"), signal.SIGSTOP)
         try:
             sending = pool.submit(lambda: [bulk.send("INCR", "n") for _ in range(10_000)])
-            wait_for(lambda: figures(leader)["client_paused"], 30, "the pause of the pipeline")
+            wait_for(lambda: counters_of(leader)["client_paused"], 30, "the pause of the pipeline")
             other.send("INCR", "n")
-            wait_for(lambda: figures(leader)["client_requests_in_flight"] == 129, 30, "the other request")
+            wait_for(lambda: counters_of(leader)["client_requests_in_flight"] == 129, 30, "the other request")
         finally:
             os.kill(pid, signal.SIGCONT)
         assert other.reply() <= 129

@@ -40,7 +40,7 @@ def test_it_outlives_an_eviction_and_a_full_sync_and_the_next_flush_cancels_it(s
         wait_held(nodes, KEY, is_held=True)
         with store_of(leader) as store:
             assert store.call(line_of(b"md", KEY).rstrip()) == b"HD\r\n"
-        FAULTS["kill-node"](stage, follower, random.Random(1)).mend()
+        FAULTS["kill-node"](stage, follower, random.Random(1)).heal()
         follower.wait_ready()
         for key in (KEY, b"kept"):
             wait_held(nodes, key, is_held=True)
@@ -61,7 +61,7 @@ def test_the_next_leader_carries_it_out_and_a_replica_that_was_down_keeps_no_ite
             wait_held(others, KEY, is_held=False)
             assert client.call(b"add after 0 0 1\r\nv") == b"STORED\r\n"
         finally:
-            strike.mend()
+            strike.heal()
         leader.wait_ready()
         stage.cluster.wait_leading()
         wait_held(stage.cluster.nodes, b"after", is_held=True)

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.kit.cluster import figures, is_normal, running_cluster
+from tests.kit.cluster import counters_of, is_normal, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
@@ -43,7 +43,7 @@ def test_a_cluster_answers_as_memcached_does(cluster):
 
 
 def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(cluster):
-    keys, full_syncs = KEYS[:20], [figures(node).get("log_full_syncs", 0) for node in cluster.nodes]
+    keys, full_syncs = KEYS[:20], [counters_of(node).get("log_full_syncs", 0) for node in cluster.nodes]
     with Text(cluster.nodes[0].host) as client:
         for flush in (b"flush_all", b"flush_all 1"):
             assert {client.set(key, b"old") for key in keys} == {b"STORED\r\n"}
@@ -54,7 +54,7 @@ def test_flush_all_deletes_what_the_leader_has_evicted_and_keeps_the_positions(c
             assert client.call(flush) == b"OK\r\n"
             wait_held(cluster, {}, keys)
         wait_for(lambda: [client.set(key, b"new") for key in keys] and all(held(one) for one in cluster.nodes), 30)
-    assert [figures(node).get("log_full_syncs", 0) for node in cluster.nodes] == full_syncs
+    assert [counters_of(node).get("log_full_syncs", 0) for node in cluster.nodes] == full_syncs
 
 
 def test_a_memcached_that_is_flushed_directly_gets_its_items_again(cluster):
@@ -104,7 +104,7 @@ def test_a_killed_leader_loses_and_repeats_no_increment_and_returns_with_all_ite
             before = len(replies)
             wait_for(lambda: len(replies) > before + 300, 30)
             victim.start(timeout_s=60)
-            wait_for(lambda: figures(victim).get("log_full_syncs") and is_normal(victim), 60, "the full sync")
+            wait_for(lambda: counters_of(victim).get("log_full_syncs") and is_normal(victim), 60, "the full sync")
         finally:
             is_over.set()
         assert [load.result() for load in loads] == [None] * len(others)

@@ -164,7 +164,7 @@ def test_the_timeline_has_a_failover_and_outlives_the_restart(stage):
         wait_for(lambda: any("become the leader" in text for _, text in events(since_s)), 30, poll_s=0.3)
         assert address in document(witness, "/history")["nodes_missing"]
     finally:
-        strike.mend()
+        strike.heal()
         victim.wait_ready(60)
     wait_for(lambda: sum(node == address and "has started" in text for node, text in events()) == 2, 30, poll_s=0.3)
     printed = json.loads(witness.command("events", witness.host, "--json", "--last", "500").stdout)

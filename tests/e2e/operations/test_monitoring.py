@@ -61,7 +61,7 @@ def test_health_follows_a_cluster_through_failures() -> None:
         assert not is_settled(first)
         wait_for(lambda: metric(first, "ring_coverage_ratio", replicas="majority") == 1, 30, "a quorum", POLL_S)
         wait_for(lambda: metric(first, "ring_coverage_ratio", replicas="all") == 0, 30, "a missing replica", POLL_S)
-        strike.mend()
+        strike.heal()
         wait_for(lambda: is_settled(third), 60, "the restarted node to be settled", POLL_S)
 
         for node in (second, third):

@@ -5,7 +5,7 @@ import json
 import resource
 import signal
 
-from tests.kit.cluster import figures, rest, running_cluster
+from tests.kit.cluster import counters_of, rest, running_cluster
 from tests.kit.nodes import PEER_PORT, Resp, wait_for
 
 
@@ -42,7 +42,7 @@ def test_a_wrong_port_a_lack_of_descriptors_and_a_clean_stop(node):
         limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
         waiting = stack.enter_context(node.connect())
-        wait_for(lambda: figures(node)["accept_pauses"] > 2, 20, "several attempts")
+        wait_for(lambda: counters_of(node)["accept_pauses"] > 2, 20, "several attempts")
         assert served.call("GET", "k") == b"v" and node.log().count("no file descriptor is left") == 1
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         assert waiting.call("GET", "k") == b"v"

@@ -11,7 +11,7 @@ import pytest
 from dynomite_mp.disk import journal
 from dynomite_mp.protocol.redis.requests import request
 from tests.kit import damage as harms
-from tests.kit.cluster import LAYOUTS, Cluster, figures, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, running_cluster
 from tests.kit.load.disk_store import checkpoint
 from tests.kit.nodes import Node, Nodes, wait_for
 from tests.kit.rdb_values import servers
@@ -276,7 +276,7 @@ def test_a_node_heals_its_own_files_and_needs_no_full_sync(cluster: Cluster) -> 
 
     with_transfers(cluster, harm)
     assert all(any(path.name.endswith(Path(name).name) for path in kept(node)) for name in names)
-    assert (data_dir(node) / "replication").read_text() == "log\n" and not figures(node)["log_full_syncs"]
+    assert (data_dir(node) / "replication").read_text() == "log\n" and not counters_of(node)["log_full_syncs"]
 
 
 def test_files_that_every_server_refuses_stay_until_the_cause_is_corrected() -> None:

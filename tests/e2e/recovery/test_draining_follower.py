@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.kit.cluster import LAYOUTS, figures, running_cluster
+from tests.kit.cluster import LAYOUTS, counters_of, running_cluster
 from tests.kit.nodes import wait_for
 
 
@@ -18,9 +18,9 @@ def test_a_slow_request_gets_its_reply(io_workers: int) -> None:
         with node.connect(40) as client, node.connect(40) as idle:
             assert (client.call("INCR", "k"), idle.call("PING")) == (1, b"PONG")
             os.kill(pid := leader.pid_of("datastore"), signal.SIGSTOP)
-            before = figures(node)["client_write_requests"]
+            before = counters_of(node)["client_write_requests"]
             client.send("INCR", "k")
-            wait_for(lambda: figures(node)["client_write_requests"] > before, 30, "the request")
+            wait_for(lambda: counters_of(node)["client_write_requests"] > before, 30, "the request")
             node.signal(signal.SIGTERM)
             assert idle.at_eof()  # the drain has reached its last step for clients
             os.kill(pid, signal.SIGCONT)

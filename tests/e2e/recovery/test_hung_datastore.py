@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from dynomite_mp.workers.admin.datastore_pulse import STUCK_TIMEOUTS
-from tests.kit.cluster import LAYOUTS, Cluster, figures, many, rest, running_cluster
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, many, rest, running_cluster
 from tests.kit.nodes import Node, Nodes, wait_for
 
 ENDLESS = "redis.call('set', KEYS[1], 'half') while true do end"
@@ -90,10 +90,10 @@ def test_keys_are_listed_at_another_replica_although_the_hung_one_misses_no_writ
         with node.connect(30) as client:  # the first request comes before the node has noticed the fault
             assert [client.call(*words) for words in (("DBSIZE",), ("KEYS", "*"), ("RANDOMKEY",))] == [1, [b"k"], b"k"]
             assert client.call("SCAN", 0, "COUNT", 1000)[1] == [b"k"]
-        wait_for(lambda: figures(node)["catching_up"], 30, "the replica to stop serving reads")
+        wait_for(lambda: counters_of(node)["catching_up"], 30, "the replica to stop serving reads")
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for(lambda: not figures(node)["catching_up"], 30, "the replica to serve reads again")
+    wait_for(lambda: not counters_of(node)["catching_up"], 30, "the replica to serve reads again")
 
 
 def has_library(node: Node) -> bool:
@@ -232,7 +232,9 @@ def test_the_only_copy_is_not_restarted(nodes: Nodes) -> None:
     node = nodes.start(timeout=250, datastore_persistence="none")
     pid = node.pid_of("datastore")
     get_stuck(node)
-    wait_for(lambda: figures(node)["datastore_unresponsive_seconds"] > STUCK_TIMEOUTS / 4 + 1, 30, "the time to pass")
+    wait_for(
+        lambda: counters_of(node)["datastore_unresponsive_seconds"] > STUCK_TIMEOUTS / 4 + 1, 30, "the time to pass"
+    )
     assert node.pid_of("datastore") == pid
 
 
@@ -283,5 +285,5 @@ def test_a_datastore_whose_directory_is_deleted_restarts_and_syncs(cluster: Clus
     os.kill(pid := node.pid_of("datastore"), signal.SIGSTOP)
     shutil.rmtree(Path(node.conf["data_dir"], "datastore"))
     os.kill(pid, signal.SIGKILL)
-    wait_for(lambda: figures(node)["log_full_syncs"], 60, "the sync")
+    wait_for(lambda: counters_of(node)["log_full_syncs"], 60, "the sync")
     cluster.wait_equal()

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.e2e.log.stage import PATIENT, at_level, leader_first, log_stage
-from tests.kit.cluster import figures, many
+from tests.kit.cluster import counters_of, many
 from tests.kit.nodes import wait_for
 
 MANY = range(13_000)
@@ -23,15 +23,17 @@ def test_full_followers_execute_commands_with_more_arguments_than_a_script_can_p
     with log_stage(**PATIENT) as stage:
         leader, *followers = leader_first(stage.cluster)
         configure(followers, "maxmemory", 1)
-        before = [figures(node)["log_reloaded_keys"] for node in followers]
+        before = [counters_of(node)["log_reloaded_keys"] for node in followers]
         with at_level(leader, "DC_QUORUM") as client:
             assert many(client, [("MULTI",), ("DEL", "s"), *writes, ("EXEC",)])[-1][1:] == [len(MANY)] * 4
         stage.cluster.wait_equal()
-        assert [figures(node)["log_reloaded_keys"] for node in followers] == before
+        assert [counters_of(node)["log_reloaded_keys"] for node in followers] == before
         with at_level(leader, "DC_QUORUM") as client:  # this one cannot be divided
             many(client, [("MULTI",), ("SET", "mark", 1), ("XADD", "x", 1, *pairs), ("EXEC",)])
         stage.cluster.wait_equal()
-        wait_for(lambda: figures(followers[0])["log_reloaded_keys"] == before[0] + 2, 30, "both keys to be reloaded")
+        wait_for(
+            lambda: counters_of(followers[0])["log_reloaded_keys"] == before[0] + 2, 30, "both keys to be reloaded"
+        )
 
 
 def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis_8):
@@ -51,7 +53,7 @@ def test_followers_reload_the_keys_of_an_entry_that_ends_their_connections(redis
             client.call("EVAL", script, 0)
             wait_for(lambda: all(map(has_all, followers)), 30, "the keys at the followers")
             wait_for(lambda: isinstance(client.call("INCR", "n"), int), 30, "a write")
-        wait_for(lambda: all(figures(node)["log_reloaded_keys"] for node in followers), 30, "the reloads")
+        wait_for(lambda: all(counters_of(node)["log_reloaded_keys"] for node in followers), 30, "the reloads")
 
 
 def test_health_names_a_value_that_exceeds_the_query_buffer():

@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total, wait_role
 from tests.kit import damage
-from tests.kit.cluster import figures, many
+from tests.kit.cluster import counters_of, many
 from tests.kit.faults import signal_all
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios import moves
@@ -196,7 +196,7 @@ def test_a_datastore_that_returns_to_a_snapshot_from_before_a_topology_change_sy
     damage.restore_copy(victim, "datastore")
     start(victim)
     wait_role(victim, "follower")
-    assert figures(victim)["log_full_syncs"]
+    assert counters_of(victim)["log_full_syncs"]
     moves.wait_equal_racks([*members, *added])
     assert {victim.call("GET", key) for key in values} == {b"newer"}
     wait_for(lambda: victim.call("DBSIZE") == len(values), 30, "the old keys and the old position to be deleted")

@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.log.stage import PATIENT, at_level, fault, is_error, leader_first, log_stage, stored, total, wait_role
 from tests.kit import damage, slow_links
-from tests.kit.cluster import figures, many
+from tests.kit.cluster import counters_of, many
 from tests.kit.faults import signal_all
 from tests.kit.nodes import wait_for
 from tests.kit.wall_clock import give_own_clock, set_clock
@@ -29,9 +29,9 @@ def fill(node, count, size_bytes, *options, prefix=b"k"):
 
 def empty_and_sync(node):
     """Return when its full sync has begun. The log stays, so the node cannot catch up from the first entry."""
-    syncs = figures(node)["log_full_syncs"]
+    syncs = counters_of(node)["log_full_syncs"]
     stored(node, "FLUSHALL")
-    wait_for(lambda: figures(node)["log_full_syncs"] > syncs, 30, "the full sync to begin")
+    wait_for(lambda: counters_of(node)["log_full_syncs"] > syncs, 30, "the full sync to begin")
 
 
 @contextlib.contextmanager
@@ -131,14 +131,14 @@ def test_a_full_sync_resumes_after_every_stall():
         fill(others[0], 3000, 3000)
         empty_and_sync(victim)
         for number, node in enumerate((victim, *others), 1):
-            wait_for(lambda least=number * 500: figures(victim)["log_synced_keys"] >= least, 60, "progress")
+            wait_for(lambda least=number * 500: counters_of(victim)["log_synced_keys"] >= least, 60, "progress")
             processes = node.processes()
             signal_all(processes, signal.SIGSTOP)
             time.sleep(0.8)
             signal_all(processes, signal.SIGCONT)
         wait_role(victim, "follower")
         stage.cluster.wait_equal()
-        assert figures(victim)["log_full_syncs"] == 1 and figures(victim)["log_synced_keys"] < 3600
+        assert counters_of(victim)["log_full_syncs"] == 1 and counters_of(victim)["log_synced_keys"] < 3600
 
 
 def test_a_script_that_runs_for_long_hangs_only_one_datastore():
@@ -162,7 +162,7 @@ def test_a_rack_that_is_filled_gets_the_function_libraries(writes):
             if not writes:
                 damage.lose_disk(victim)
         wait_role(victim, "follower")
-        assert stored(victim, "FCALL", "one", 0) == 1 and figures(victim)["log_full_syncs"] == writes
+        assert stored(victim, "FCALL", "one", 0) == 1 and counters_of(victim)["log_full_syncs"] == writes
 
 
 def test_a_library_that_only_one_datastore_has_reaches_the_others_without_a_call():

@@ -11,7 +11,7 @@ from dynomite_mp.protocol.dnode.header import DNODE_ENCRYPTED, DNODE_REQ
 from dynomite_mp.protocol.redis.requests import request
 from tests.kit.admin_port import get
 from tests.kit.certificates import PEER_NAME, Authority
-from tests.kit.cluster import Cluster, figures
+from tests.kit.cluster import Cluster, counters_of
 from tests.kit.nodes import PEER_PORT, Resp, conf_text, wait_for
 from tests.kit.tls import TlsStore, client_of, is_settled, issue, load_on, reload, secure, switch_over
 
@@ -50,7 +50,7 @@ def test_a_node_of_another_cluster_is_refused_and_both_sides_say_so(nodes):
         reports(node, "cluster_name differs: none and 'production'")
     assert b"-REFUSED one node does not say its cluster_name" in ask_as_peer(Resp(production.host, PEER_PORT))
     assert production.call("GET", "k") == b"v" and not production.status()["peers"]
-    assert figures(production)["dnode_client_requests"] == 0
+    assert counters_of(production)["dnode_client_requests"] == 0
 
 
 def test_only_a_certificate_of_a_node_opens_the_peer_port(nodes, tmp_path):
@@ -98,7 +98,7 @@ def test_links_are_replaced_for_a_new_ca_and_not_for_a_renewed_certificate(nodes
         expiry = wait_for(lambda: node.status()["certificates"], what="the certificates")
         reload(node)
         wait_for(lambda: node.status()["certificates"] != expiry and is_settled(node, "require"), 30, "the reload")
-        return figures(node)["tls_handshakes"]
+        return counters_of(node)["tls_handshakes"]
 
     before = handshakes_after(ca, 40)  # by now all links are up
     assert handshakes_after(ca, 50) == before < handshakes_after(next_ca, 60)
@@ -125,7 +125,7 @@ def test_a_cluster_switches_to_tls_and_rotates_its_key_without_losing_a_link(nod
         assert list(switch_over(cluster.nodes, OLD_KEY, NEW_KEY))[-1] == "new key"
     assert load.result.acknowledged and not (load.result.errors or load.result.wrong or load.verify())
     for node in cluster.nodes:
-        counts = figures(node)
+        counts = counters_of(node)
         assert counts["tls_handshakes"] and not counts["peer_eof"] + counts["peer_err"]
     first, second = cluster.nodes
     assert get(first, f"/peer/down/{second.host}")[0] == 200
@@ -165,7 +165,7 @@ def test_a_reload_that_would_end_a_link_is_refused(nodes, tmp_path):
         ):
             assert reason in refusal_of_reload(node, **conf)
         assert node.call("SET", cluster.key_of(peer), 1) == peer.call("SET", cluster.key_of(node), 1) == b"OK"
-        assert not figures(node)["peer_eof"]
+        assert not counters_of(node)["peer_eof"]
 
 
 def test_tls_is_not_required_while_a_node_connects_in_plain_text(nodes):

@@ -26,7 +26,7 @@ from dynomite_mp.metrics import status
 from dynomite_mp.metrics.node import read_cluster
 from dynomite_mp.workers.gossip.seed_sources import FloridaSource
 from tests.kit.certificates import Authority
-from tests.kit.cluster import Cluster, figures, many
+from tests.kit.cluster import Cluster, counters_of, many
 from tests.kit.load.memcache_client import BareMemcached
 from tests.kit.nodes import CLIENT_PORT, REPO, STATS_PORT, Nodes, Resp, wait_for
 from tests.kit.tls import TLS_PORT, TlsStore, client_of, issue, reload, secure
@@ -311,6 +311,6 @@ def test_the_python_clients_for_memcached_find_the_tls_ports(nodes, ca):
     with DynoMemcache.from_url(url, tls_context=context, **admin) as client:
         assert client.set_many(items) == []
     assert asyncio.run(read()) == tuple(items.values())
-    assert not sum(figures(node)["forwarded_requests"] for node in cluster.nodes)
+    assert not sum(counters_of(node)["forwarded_requests"] for node in cluster.nodes)
     with pytest.raises(ValueError, match="pass tls_context"):
         DynoMemcache.from_url(url)

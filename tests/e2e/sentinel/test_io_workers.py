@@ -117,7 +117,7 @@ def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block)
             client.send(*words)
         follower.call("CLIENT", "LIST")  # both io workers have run since then
         strike = FAULTS["partition"](stage, follower, random.Random(0))
-        stack.callback(strike.mend)
+        stack.callback(strike.heal)
         store.call("CLIENT", "UNPAUSE")
         assert all("outcome unknown" in str(client.reply()) for client in clients)
         assert any(len(one) == 1 for one in contents())
@@ -143,7 +143,7 @@ def test_with_several_shards_no_io_worker_sends_a_sentinel_client_the_errors_of_
         keys = [stage.cluster.key_of(one) for one in stage.cluster.nodes[:2]]
         with contextlib.ExitStack() as stack:
             clients = [(stack.enter_context(at_worker(node, 1, source=source)), key) for key in keys]
-            stack.callback(FAULTS["partition"](stage, node, random.Random(0)).mend)
+            stack.callback(FAULTS["partition"](stage, node, random.Random(0)).heal)
             for client, key in clients:
                 client.send("INCR", key)
             for client, _ in clients:

@@ -52,7 +52,7 @@ def test_a_subscriber_that_has_missed_a_message_is_closed(stage):
             publisher.call("PUBLISH", "result", "second")
             wait_for(lambda: publisher.log().count("may miss messages") > losses, 60, "the loss")
         finally:
-            strike.mend()
+            strike.heal()
         for subscriber in (named, by_pattern):
             with pytest.raises(ConnectionError):
                 while subscriber.reply()[-1] in (b"first", b"second"):

@@ -44,7 +44,7 @@ def fault(stage, name, victim):
     try:
         yield
     finally:
-        strike.mend()
+        strike.heal()
         for node in strike.restarted:
             node.wait_ready(60)
 

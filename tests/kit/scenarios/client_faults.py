@@ -17,7 +17,7 @@ from typing import Any
 import redis
 
 from dynomite_mp.client import DynoConnectError, UnknownOutcomeError
-from tests.kit.cluster import Cluster, figures, is_normal
+from tests.kit.cluster import Cluster, counters_of, is_normal
 from tests.kit.faults import signal_all
 from tests.kit.nodes import CLIENT_PORT, Node, wait_for
 
@@ -104,7 +104,7 @@ def restart(cluster: Cluster, client: Any, nodes: Sequence[Node]) -> float:
 
 
 def counted(nodes: Sequence[Node], name: str) -> int:
-    return sum(figures(node)[name] for node in nodes)
+    return sum(counters_of(node)[name] for node in nodes)
 
 
 def drained(cluster: Cluster, client: Any, rounds: int) -> tuple[bool, str]:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from tests.kit.cluster import Cluster, figures, running_cluster
+from tests.kit.cluster import Cluster, counters_of, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import Node, wait_for
 
@@ -42,10 +42,10 @@ def mixed(client: Any, operations: int, is_split: bool = True) -> None:
 
 def hops(cluster: Cluster, work: Callable[[], object]) -> tuple[int, set[str]]:
     """Requests that were handed on, and the racks to which the client has sent more than its questions."""
-    before = [figures(node) for node in cluster.nodes]
+    before = [counters_of(node) for node in cluster.nodes]
     work()
     grown = [
-        {name: now - was[name] for name, now in figures(node).items()}
+        {name: now - was[name] for name, now in counters_of(node).items()}
         for node, was in zip(cluster.nodes, before, strict=True)
     ]
     asked = [one["client_read_requests"] + one["client_write_requests"] for one in grown]

@@ -52,7 +52,7 @@ class Injected:
     name: str
     victim: Node
     start_s: float
-    mended_s: float
+    healed_s: float
     end_s: float
 
 
@@ -139,8 +139,8 @@ def _inject(stage: Stage, plan: Plan, driver: Driver, report: Report, say: Calla
         try:
             time.sleep(rng.uniform(0.1, 1.0) * plan.longest_fault_s)
         finally:
-            strike.mend()
-        mended_s = driver.now_s()
+            strike.heal()
+        healed_s = driver.now_s()
         time.sleep(plan.calm_s)
         try:
             for node in stage.cluster.nodes:
@@ -148,7 +148,7 @@ def _inject(stage: Stage, plan: Plan, driver: Driver, report: Report, say: Calla
                 wait_for(lambda node=node: is_normal(node), plan.patience_s, f"{node} to be NORMAL", poll_s=0.1)
         except AssertionError as error:
             report.stuck.append(f"after {name} at {victim.host}: {error}")
-        report.faults.append(Injected(name, victim, start_s, mended_s, driver.now_s()))
+        report.faults.append(Injected(name, victim, start_s, healed_s, driver.now_s()))
         if report.stuck or driver.now_s() >= plan.seconds:
             return
 
@@ -169,7 +169,7 @@ def conditions(cluster: Cluster, faults: Sequence[Injected], tolerance_s: float,
     """What the faults excuse at DC_ONE. A paused node is cut off from the majority, like a partitioned one."""
     partitions, crashes = [], []
     for fault in faults:
-        end_s = max(fault.end_s, fault.mended_s + MERGE_S)
+        end_s = max(fault.end_s, fault.healed_s + MERGE_S)
         if fault.name in RACK_ISOLATED and len(cluster.racks) > 2:
             rack = frozenset(node.host for node in cluster.racks[rack_of(fault.victim)])
             partitions.append(Period(fault.start_s, end_s, rack))

@@ -19,7 +19,7 @@ from typing import Any
 from dynomite_mp.datastore.engines import ENGINES
 from dynomite_mp.protocol.redis.commands import command_of
 from dynomite_mp.protocol.redis.script_notes import name_of
-from tests.kit.cluster import LAYOUTS, Cluster, figures, many, target
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, many, target
 from tests.kit.faults import FAULTS, Stage, running_stage, signal_all
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.command_mix import CommandMix, Step
@@ -212,7 +212,7 @@ class Run:
         with self._clients(leader, 2) as clients:
             self._compare(clients, self._pipelines.expiring())
         time.sleep(1.5 * DELIVERY_TOLERANCE_MS / 1000)
-        strike.mend()
+        strike.heal()
         away.wait_ready()
         self._running.append(away)
         self._cluster.wait_leading()
@@ -233,7 +233,7 @@ class Run:
             while (killer.is_alive() or self.commands < until) and not self.problems:
                 self._compare(clients, self._pipelines.next(200, has_watches=False))
         killer.join()
-        strikes[0].mend()
+        strikes[0].heal()
         leader.wait_ready()
         self._cluster.wait_leading()
 
@@ -243,7 +243,7 @@ class Run:
         self.problems += stream_problems(self._cluster)
 
     def reloaded_keys(self) -> int:
-        return sum(figures(node)["log_reloaded_keys"] for node in self._cluster.nodes)
+        return sum(counters_of(node)["log_reloaded_keys"] for node in self._cluster.nodes)
 
     def _nodes(self) -> list[Node]:
         leader = self._cluster.leader_of(b"k")

@@ -53,7 +53,7 @@ class Report:
     case: Case
     result: SteadyResult
     broken_at: float
-    mended_at: float
+    healed_at: float
     rate_per_s: float
 
     @property
@@ -70,7 +70,7 @@ class Report:
         return self.result.longest_gap_s(self.broken_at, self.result.seconds)
 
     def wrong_before_return(self) -> list[str]:
-        return [str(wrong) for wrong in self.result.wrong if wrong.at_s < self.mended_at]
+        return [str(wrong) for wrong in self.result.wrong if wrong.at_s < self.healed_at]
 
     def is_good(self) -> bool:
         early = self.result.errors_between(0, self.broken_at)
@@ -85,7 +85,7 @@ class Report:
     def line(self) -> str:
         gap, began = self.gap
         after = len(self.result.wrong) - len(self.wrong_before_return())
-        where = "outage" if began < self.mended_at else "return"
+        where = "outage" if began < self.healed_at else "return"
         return (
             f"{self.errors} client errors, longest gap {gap * 1000:.0f} ms ({began - self.broken_at:+.3f} s after the "
             f"fault, in the {where}; at most {self.case.gap_s * 1000:.0f}); {len(self.wrong_before_return())} wrong "
@@ -105,7 +105,7 @@ def run(
         broken_at = load.mark("fault")
         strike = FAULTS[case.fault](stage, victim, random.Random(0))
         time.sleep(max(0.0, broken_at + outage_s - load.now_s()))
-        mended_at = load.mark("mended")
-        strike.mend()
+        healed_at = load.mark("healed")
+        strike.heal()
         time.sleep(after_s)
-    return Report(case, load.result, broken_at, mended_at, rate_per_s)
+    return Report(case, load.result, broken_at, healed_at, rate_per_s)

@@ -15,7 +15,7 @@ import psutil
 from dynomite_mp.enums import Role
 from dynomite_mp.supervisor.restart_policy import LIMITS
 from tests.kit import faults
-from tests.kit.cluster import LAYOUTS, Cluster, figures, is_in_sync, is_normal, many, rack_of, targets
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of, is_in_sync, is_normal, many, rack_of, targets
 from tests.kit.faults import FAULTS, Stage, Strike
 from tests.kit.load.full_load import KEYS, PREFIX, FullLoad, Tally
 from tests.kit.nodes import Node, wait_for
@@ -55,12 +55,12 @@ class Case:
             other = rng.choice([node for node in stage.cluster.nodes if rack_of(node) != rack_of(victim)])
             strikes.append(FAULTS[self.second](stage, other, rng))
 
-        def mend() -> None:
+        def heal() -> None:
             for one in strikes:
-                one.mend()
+                one.heal()
 
         text = " and ".join(one.text for one in strikes)
-        return Strike(text, mend, restarted=tuple(node for one in strikes for node in one.restarted))
+        return Strike(text, heal, restarted=tuple(node for one in strikes for node in one.restarted))
 
 
 CASES: dict[str, Case] = {
@@ -169,7 +169,7 @@ def run(stage: Stage, name: str, victim: Node, asked: Sequence[Node], rng: rando
 
 def end(fault: Case, strike: Strike) -> None:
     time.sleep(fault.lasts_s)
-    strike.mend()
+    strike.heal()
     for node in strike.restarted:
         node.wait_ready(60)
 
@@ -201,7 +201,7 @@ def wait_idle(cluster: Cluster, until_s: float) -> None:
     """Wait until no node writes and no replica is behind. A comparison that began earlier would outlast the limit."""
     written: list[int] = []
     while time.monotonic() < until_s - IDLE_S:
-        before, written = written, [figures(node)["write_requests"] for node in cluster.nodes]
+        before, written = written, [counters_of(node)["write_requests"] for node in cluster.nodes]
         is_whole = all(is_normal(node) and is_in_sync(node) for node in cluster.nodes)
         is_sent = not any(row["waiting"] for node in cluster.nodes for row in _remote_rows(node))
         if before == written and is_whole and is_sent and not lagging(cluster):

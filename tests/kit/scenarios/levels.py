@@ -13,7 +13,7 @@ from pathlib import Path
 
 import hiredis
 
-from tests.kit.cluster import LEVELS, Cluster, Layout, figures, many, running_cluster
+from tests.kit.cluster import LEVELS, Cluster, Layout, counters_of, many, running_cluster
 from tests.kit.nodes import Node, wait_for
 from tests.kit.scenarios.encryption_key import make_key
 
@@ -170,9 +170,16 @@ def check_round(trial: Trial) -> tuple[int, list[str]]:
 def of_racks(racks: int, with_silent: bool = True) -> Iterator[tuple[str, list[str]]]:
     """All racks there; silent datastores; then fewer and fewer racks."""
     layout = {"dc1": {f"r{n}": "o" for n in range(1, racks + 1)}}
-    with tempfile.TemporaryDirectory() as directory, running_cluster(
-        layout, timeout=TIMEOUT_MS, peer_silence_ms=SILENCE_MS, pem_key_file=make_key(Path(directory)), **AS_DYNOMITE
-    ) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        running_cluster(
+            layout,
+            timeout=TIMEOUT_MS,
+            peer_silence_ms=SILENCE_MS,
+            pem_key_file=make_key(Path(directory)),
+            **AS_DYNOMITE,
+        ) as cluster,
+    ):
         trial = Trial(cluster)
         yield report(racks, "all there", trial)
         for silent in range(1, racks if with_silent else 1):
@@ -218,11 +225,11 @@ def all_answer(node: Node, racks: int) -> bool:
     that it may have missed something."""
     if node.status()["node_state"] != "NORMAL":
         return False
-    before = figures(node)["client_unreachable_requests"]
+    before = counters_of(node)["client_unreachable_requests"]
     with node.connect() as client:
         client.call("dyno_config:conn_consistency", "DC_SAFE_QUORUM")
         replies = [client.call("GET", f"alive:{n}") for n in range(racks)]
-    return replies == [None] * racks and figures(node)["client_unreachable_requests"] == before
+    return replies == [None] * racks and counters_of(node)["client_unreachable_requests"] == before
 
 
 def kill(node: Node) -> None:

@@ -6,7 +6,7 @@ import random
 import threading
 from collections.abc import Iterator
 
-from tests.kit.cluster import LAYOUTS, Cluster, figures
+from tests.kit.cluster import LAYOUTS, Cluster, counters_of
 from tests.kit.faults import FAULTS, Stage, running_stage
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.load.memcache_mix import CAS, KEYS, MemcacheMix
@@ -36,7 +36,7 @@ class Run:
         strike = FAULTS["term-node"](self._stage, away, self._rng)
         self._running.remove(away)
         self.at(follower, count)
-        strike.mend()
+        strike.heal()
         away.wait_ready()
         self._running.append(away)
         self._cluster.wait_leading()
@@ -54,7 +54,7 @@ class Run:
                 commands = (self._mix.next() for _ in range(200))
                 self._compare(sides, [one for one in commands if CAS not in one[1]])
         killer.join()
-        strikes[0].mend()
+        strikes[0].heal()
         leader.wait_ready()
         self._cluster.wait_leading()
 
@@ -88,7 +88,7 @@ def run(count: int, seed: int) -> tuple[int, list[str]]:
         own = Run(stage, bare, seed)
         for node in own.nodes()[:2]:
             own.at(node, count * 3 // 8)
-        if reloaded := sum(figures(node)["log_reloaded_keys"] for node in stage.cluster.nodes):
+        if reloaded := sum(counters_of(node)["log_reloaded_keys"] for node in stage.cluster.nodes):
             own.problems.append(f"the followers have reloaded {reloaded} keys, although nothing has failed")
         for phase in (own.while_away, own.with_failover):
             own.check_replicas()

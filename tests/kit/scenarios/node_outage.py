@@ -90,7 +90,7 @@ def run(stage: Stage, outage: Outage, rate_per_s: float, seconds: float, warm_s:
         if outage.meanwhile:
             outage.meanwhile(coordinator)
         time.sleep(max(0.0, broken_at + seconds - load.now_s()))
-        strike.mend()
+        strike.heal()
         wait_for(lambda: answers(victim), 30, "the first PONG")
         back = time.monotonic()
         time.sleep(1.0)

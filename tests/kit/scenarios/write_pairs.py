@@ -108,7 +108,7 @@ def race(
     started = time.monotonic()
     answers = run_clients(course, targets(cluster.nodes), dumps)
     if strike is not None:
-        strike.mend()
+        strike.heal()
     outcome = Outcome(pairs, 0, answers.ended - started, answers)
     time.sleep(max(0.0, answers.ended + equal_after_s - time.monotonic()))
     outcome.differences = outcome.still = differing(cluster.nodes, PREFIX)

@@ -59,7 +59,7 @@ def test_a_partition_drops_exactly_its_packets_until_it_ends(cluster, name, poss
     try:
         strike = FAULTS[name](stage, cluster.nodes[0], random.Random(1))
         assert dropped(cluster.nodes) in possible
-        strike.mend()
+        strike.heal()
         assert dropped(cluster.nodes) == set()
     finally:
         stage.cuts.remove()

@@ -12,7 +12,7 @@ from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.disk import layout
 from dynomite_mp.disk.checked_engine import CheckedEngine
 from tests.kit import damage
-from tests.kit.load.disk_store import lacks
+from tests.kit.load.disk_store import missing_for
 
 RANDOM = random.Random(1)
 ROWS = dict(sorted((b"\0\0\0\1" + RANDOM.randbytes(16), b"\0" + RANDOM.randbytes(60)) for _ in range(500)))
@@ -25,8 +25,8 @@ HARMS = {
 
 @pytest.fixture(params=[name for name in ENGINES if name != "mysql"])
 def options(request, tmp_path):
-    if lacks(request.param):
-        pytest.skip(lacks(request.param))
+    if missing_for(request.param):
+        pytest.skip(missing_for(request.param))
     return DiskOptions(request.param, tmp_path, "", "", "", 16 << 20, 1000)
 
 

@@ -10,12 +10,12 @@ import pytest
 from dynomite_mp.datastore.engines import ENGINES, DiskOptions
 from dynomite_mp.disk.engines.batches import BYTES_ENOUGH, ROWS_MOST, batches
 from dynomite_mp.errors import StoreError
-from tests.kit.load.disk_store import MariaDB, lacks
+from tests.kit.load.disk_store import MariaDB, missing_for
 
 
 def opener(stack, name, directory):
-    if lacks(name):
-        pytest.skip(lacks(name))
+    if missing_for(name):
+        pytest.skip(missing_for(name))
     server = ""
     if name == "mysql":
         stack.callback((mariadb := MariaDB(directory)).stop)

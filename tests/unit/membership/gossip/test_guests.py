@@ -89,7 +89,7 @@ def test_gossip_text_brings_nodes_at_the_own_port():
     assert [event.happened for event in outputs.events] == [Happened.GUEST] * 2
     assert (row(membership, "10.0.0.2").state, row(membership, "10.0.0.2").port) == (NodeState.NORMAL, 8101)
     assert row(membership, "10.0.0.3").state is NodeState.STANDBY
-    assert membership.figures.bad_packets == 1
+    assert membership.stats.bad_packets == 1
     assert not membership.take_guest_records(0, *parse(f"dc1$r2$5,{WALL_S},4,10.0.0.2")).events, "known already"
 
 

@@ -120,8 +120,9 @@ def test_ipv6_nodes_are_nodes():
     node = Membership(Identity(1, 1, Profile("dc1", "r1", (0,), "fd00::1", 8101)), Random(1), 0)
     node.start(0)
     tell(
-        node, 2,
-        Update(2, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("dc1", "r1", (9,), "fd00::2", 8101))
+        node,
+        2,
+        Update(2, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=Profile("dc1", "r1", (9,), "fd00::2", 8101)),
     )
     topology = Topology.from_plain(msgpack.unpackb(node.to_topology(), strict_map_key=False))
     assert [n.address for n in topology.nodes()] == ["[fd00::1]:8101", "[fd00::2]:8101"]
@@ -203,13 +204,13 @@ def test_no_bytes_of_a_packet_do_harm():
         cut = bytes(data[: rng.randrange(len(data) + 1)]) if rng.random() < 0.3 else bytes(data)
         node.step(cluster.now_ms, ("10.1.0.3", 8101), cut)
         Topology.from_plain(msgpack.unpackb(node.to_topology(), strict_map_key=False))
-    assert node.figures.bad_packets > 500
+    assert node.stats.bad_packets > 500
 
 
 def test_a_packet_without_the_key_is_dropped():
     node = joined(key=KEY)
     assert not tell(node, 2, news_of(2)).packets
-    assert node.figures.bad_signatures == 1
+    assert node.stats.bad_signatures == 1
     assert not node.view.members
     data = Writer(2, KEY).encode(Kind.RUMOURS, 0, [], [news_of(2).encode()])
     node.step(0, ("10.0.0.2", 8101), data)
@@ -279,7 +280,7 @@ def test_a_late_wakeup_blames_nobody_else():
     outputs = node.tick(node._wakeup_ms + 20_000)
     assert not outputs.events
     assert suspicion.deadline_ms > left_ms + 19_000
-    assert node.figures.late_wakeups == 1
+    assert node.stats.late_wakeups == 1
     assert node.prober.health.score == 1
 
 

@@ -130,7 +130,7 @@ async def test_a_stranger_s_datagrams_change_nothing():
             stranger.bind(("127.0.78.99", 0))
             for data in (b"", b"x", b"DG\x01\x00", b"\x00" * 60_000, b"DG\x01\x00" + b"\xff" * 1000):
                 stranger.sendto(data, node.address)
-        figures = node.gossip.membership.figures
+        figures = node.gossip.membership.stats
         async with asyncio.timeout(LIMIT_S):
             before = figures.probes
             while figures.bad_packets < 5 or figures.probes < before + 3:
