@@ -95,6 +95,7 @@ class WorkerContext:
     run_id: int = 1  # random for each start of the node
     credentials: Credentials = field(default_factory=Credentials)  # at the fork
     credentials_fd: int = -1  # holds later credentials: node.credential_memory
+    store_writers: dict[object, bool] = field(default_factory=dict)  # see StoreOptions.writers
 
     @property
     def name(self) -> str:

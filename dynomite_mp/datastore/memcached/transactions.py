@@ -104,7 +104,7 @@ class Transactions:
             self._exclusive = ticket if is_exclusive else None
             return (yield from job)
         finally:
-            del writers[ticket]
+            writers.pop(ticket, None)
 
     def _write(self, commands: Sequence[bytes], record: bytes | None, is_last: bool) -> Job[list[bytes]]:
         self._record = record or self._record

@@ -90,7 +90,7 @@ class LogService(LogHost):
         self._addresses: dict[str, str] = {}
         self._is_resting = self._is_leaving = False
         self.commands = self._kind.commands
-        self.own_flushes, self._writers = 0, dict[object, bool]()  # see StoreOptions
+        self.own_flushes = 0  # see StoreOptions
         self.conflicts = ConflictTally(self.commands.split_key)
         self.note_conflict = self.conflicts.note
         self.publish: Callable[[Sequence[Sequence[bytes]]], None] = lambda _messages: None
@@ -166,7 +166,8 @@ class LogService(LogHost):
             link.close()
         for files in self._files.values():
             files.close()
-        self._links, self._files, self._writers = {}, {}, {}
+        self._links, self._files = {}, {}
+        self._context.store_writers.clear()  # the jobs of these links never end
 
     async def leave(self, end_s: float) -> None:
         """Hands over the shards that this node leads."""
@@ -386,8 +387,9 @@ class LogService(LogHost):
         user, password = (store.user, store.password) if store else (None, None)
         secret, databases = secrets.token_hex(16).encode(), config.copied_databases
         options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
-        options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes, writers=self._writers)
+        options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes)
         options = options._replace(clock_error_ms=partial(self.clock_error_ms, shard.name))
+        options = options._replace(writers=self._context.store_writers)
         options = options._replace(clock_offset_ms=self.clock_offset_ms, keys_in=partial(keys_in, config))
         options = options._replace(is_external=bool(store and not store.managed), has_run_alone=self._has_run_alone)
         options = options._replace(address=str(config.datastore.address) if config.datastore else "managed")

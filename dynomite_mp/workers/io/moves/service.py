@@ -202,7 +202,8 @@ class MoveService:
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:
         options = StoreOptions(self._context.config.copied_databases, clock_ms=lambda: self.wall_us() // 1000)
-        return self._kind.datastore(name, self.keys_in(ranges), options._replace(keys_in=self.keys_in))
+        options = options._replace(keys_in=self.keys_in, writers=self._context.store_writers)
+        return self._kind.datastore(name, self.keys_in(ranges), options)
 
     def connect(self, is_wanted: bool) -> None:
         store, steps = self._context.datastore, self.mover.steps
