@@ -363,6 +363,9 @@ class Commands(Protocol):
     def sets_deadline(self, command: bytes) -> bool:
         """Whether it changes only the deadline of one key, and leaves no write if that key is missing."""
 
+    def may_empty(self, command: bytes) -> bool:
+        """Tell whether it may remove the last element of its first key, and with that the key's deadline."""
+
     def for_client(self, write: Write) -> bytes:
         """Return the commands with which a client in database 0 makes this overwrite."""
 

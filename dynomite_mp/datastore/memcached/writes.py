@@ -124,6 +124,9 @@ class MemcacheCommands:
     def sets_deadline(self, command: bytes) -> bool:
         return False
 
+    def may_empty(self, command: bytes) -> bool:
+        return False
+
     def split_read(self, command: bytes, groups: Sequence[int]) -> ReadParts | None:
         """Each run of keys with the same group is one part, which keeps their order. A failed part counts as misses."""
         name, *keys = words_in(command)

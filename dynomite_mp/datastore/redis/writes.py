@@ -77,6 +77,7 @@ COUNTS_DIFFER: Final = frozenset({"del", "unlink", "pfadd"})
 WHOLE_SUM: Final = re.compile(rb"[\n,]-?\d{1,15}\r\n")
 ROWS: Final = {spelling: row for row in COMMANDS for spelling in (row.name.encode(), row.name.upper().encode())}
 DEADLINE_COMMAND: Final = re.compile(rb"\*\d\r\n\$\d\r\n(P?EXPIRE(AT)?|PERSIST|GETEX)\r\n", re.IGNORECASE)
+REMOVING_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[HLRSZ](M?POP|REM|TRIM|MOVE|(GET)?DEL)", re.IGNORECASE)
 STREAM_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n[xX]")
 
 
@@ -344,6 +345,9 @@ class RedisCommands:
 
     def sets_deadline(self, command: bytes) -> bool:
         return DEADLINE_COMMAND.match(unaddressed(command)[1]) is not None
+
+    def may_empty(self, command: bytes) -> bool:
+        return REMOVING_COMMAND.match(command) is not None
 
     def split_read(self, command: bytes, groups: Sequence[int]) -> ReadParts | None:
         try:

@@ -8,7 +8,7 @@ So the winner only passes its log on to that replica, which then leads.
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Commands, Job
-from dynomite_mp.protocol.log.entries import NO_DEADLINE, OVERWRITE, RESERVED, START, WRITES
+from dynomite_mp.protocol.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, RESERVED, START, WRITES
 from dynomite_mp.protocol.log.messages import Contents, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
@@ -74,9 +74,15 @@ def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int)
     for page in copy.log.pages(copy.clean) if deadlines else ():
         for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
             deadlines |= {key: entry.present[key] for key in deadlines.keys() & entry.present}
+            emptied = set[bytes]()
             for kind, _, keys, command, _, deadline in (write for one in entry.operations for write in one[WRITES]):
                 if deadline > 0 or kind == OVERWRITE or (command and commands.sets_deadline(command)):
                     deadlines |= dict.fromkeys(deadlines.keys() & keys, deadline)
+                    emptied.difference_update(keys)
+                elif command and kind != EXPECT:  # it may create a key again, which then has no deadline
+                    removes = commands.may_empty(command)
+                    deadlines |= dict.fromkeys(deadlines.keys() & emptied.intersection(keys[removes:]), NO_DEADLINE)
+                    emptied.update(keys[:removes])
         yield from copy.datastore.pause()
     return any(not 0 < deadline <= now_ms for deadline in deadlines.values())
 

@@ -10,6 +10,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from dynomite_mp.replication.pager import PAGE_BYTES_MOST
 from tests.kit.operations import Outcome, Transaction
+from tests.sim.log.datacenters import replied
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
@@ -174,6 +175,25 @@ def test_a_replay_after_a_deadline_deletes_no_key_silently(has_whole_replica, is
     settle(world)
     assert (stored(b, "n"), stored(b, "order")) == (b"2", [b"book", b"paid"] if has_whole_replica else None)
     assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_reported
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_a_late_replay_reports_a_key_that_one_entry_has_emptied_and_created_again(is_created_again):
+    world = started()
+    machines = leader_first(world)
+    for text in ("RPUSH jobs old", "PEXPIRE jobs 800"):
+        ask(machines[0], *text.split(), **QUORUM)
+    world.run(0.1)
+    older = {machine: machine.store.snapshot() for machine in machines}
+    commands = (b"LPOP", b"jobs"), (b"RPUSH", b"jobs", b"new")
+    replied(machines[0], Transaction(commands if is_created_again else commands[::-1]))
+    world.run(1)
+    for machine in machines:
+        machine.kill()
+        machine.store.keys = older[machine]
+    world.start()
+    settle(world)
+    assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines) == is_created_again
 
 
 @pytest.mark.parametrize(("last", "is_reported"), [("PEXPIRE {} 90000", 1), ("PEXPIRE {} 900", 0), ("LPOP {}", 0)])
