@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dynomite_mp.config.reading import Config
 
 POLL_S: Final = 0.25
-SET_ASIDE: Final = """{node} has set aside old writes from an outbox, in {path}
+SET_ASIDE: Final = """{node} has set aside old writes in {path}
   send that file to a client port, and then delete it: gives up any later writes of those keys
   only delete it: gives up the old writes"""
 

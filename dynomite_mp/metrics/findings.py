@@ -297,7 +297,7 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")
     if any(row.state == SET_ASIDE for row in report.recoveries):
-        yield Finding(WARNING, "election", "has set aside old writes from an outbox", "Run `dynomite-mp recover`.")
+        yield Finding(WARNING, "election", "has set aside old writes", "Run `dynomite-mp recover`.")
     if report.repair and report.repair.state == "failed":
         text = f"its last repair failed: {report.repair.text}"
         yield Finding(NOTE, "repair", text, "Run `dynomite-mp repair` again.")

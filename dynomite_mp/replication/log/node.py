@@ -11,7 +11,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any
 
-from dynomite_mp.protocol.log.entries import RESET
+from dynomite_mp.protocol.log.entries import RESET, Write
 from dynomite_mp.protocol.log.framing import compressed, frame_of, opened
 from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
@@ -32,6 +32,7 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.replication.log.coordinator import Coordinator
 from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
+from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.outboxes import Outboxes
 from dynomite_mp.replication.log.pace import DUE, Pace
 from dynomite_mp.replication.log.peers import Peers
@@ -204,6 +205,9 @@ class LogNode:
         for coordinator in self._all:
             for member in coordinator.shard.members:
                 self._env.send(member, coordinator.shard.name, order)
+
+    def set_aside(self, writes: Sequence[Write]) -> None:
+        set_aside(writes, self._env)
 
     def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
         """The shard's leader asks that datacenter for the whole values."""

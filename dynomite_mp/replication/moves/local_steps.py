@@ -155,7 +155,7 @@ class LocalSteps:
 
     def note_missed_switch(self, after: ClusterMap, me: str) -> bool:
         """To be called before that later generation of its map is stored. Returns whether this node may have
-        acknowledged writes since the switch that another datacenter can merge. Raises OSError."""
+        acknowledged writes since the switch that are to be saved. Raises OSError."""
         is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
         if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
             return False
@@ -164,7 +164,7 @@ class LocalSteps:
             if disk.load("ballot") is None:
                 disk.save("ballot", next_logs.missed_ballot(), sync=True)
         has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
-        return has_missed and after.switched_us > 0 and len(after.layout.shards) > 1
+        return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
         """The elections of this node's replicas stop waiting for the nodes that the map calls dead."""

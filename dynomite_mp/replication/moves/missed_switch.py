@@ -5,6 +5,9 @@
 
 Its own full sync deletes those writes, and the log of that datacenter brings them back.
 
+With one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can look later,
+and a merge would repeat it. So the values of the written keys are set aside for an operator instead.
+
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
@@ -22,6 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
     CHECKPOINT,
+    EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -100,6 +104,7 @@ class OldWrites:
         self._map = cluster_map
         self._datacenter = datacenter
         self._former = former
+        self._merges = len(cluster_map.layout.shards) > 1
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
@@ -128,8 +133,17 @@ class OldWrites:
                 for origin, requests in map(unpack, page):
                     for number, _, _, _, writes, _, timestamp in requests:
                         blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
-                        self._add(_origin_of(origin), number, [blind], {})
+                        if self._merges:
+                            self._add(_origin_of(origin), number, [blind], {})
+                        else:
+                            self._add_unexecuted(blind)
                 yield from self._store.pause()
+
+    def _add_unexecuted(self, blind: Operation) -> None:
+        """Keep the overwrites of an outbox that are later than the switch and than their keys' values."""
+        origin, number, timestamp, reply, writes, source = blind
+        if later := [one for one in writes if timestamp > self._whole.get(one[KEYS][0], self._map.switched_us)]:
+            self._file.append([pack((origin, number, [(origin, number, timestamp, reply, later, source)], {}))])
 
     def _open(self) -> Job[bool]:
         """Return whether the datastore has a position of the old generation. `verify` then watches that one."""
@@ -152,7 +166,7 @@ class OldWrites:
                     self._whole[key] = row.timestamp
             yield from self._store.pause()
         for page in entries.pages(0):
-            for entry in (one for one in page if one.clock > switched_us):
+            for entry in (one for one in page if one.clock > switched_us or not self._merges):
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
                 origin = _origin_of(self._datacenter, name, min(entry.term, 0))
                 self._add(origin, entry.clock, entry.operations, entry.present)
@@ -181,9 +195,9 @@ class OldWrites:
             parts = [one for whole in changes for one in self._store.by_key(whole) if one[KEYS]]
             parts = [one for one in parts if self._survives(one[KEYS][0], timestamp)]
             for kind, _, (key, *_), *_ in parts:
-                if kind == RELOAD or key in self._whole:
+                if kind == RELOAD or key in self._whole or not (self._merges or kind == EXPECT):
                     self._whole[key] = max(timestamp, self._whole.get(key, 0))
-            if parts := [one for one in parts if one[KEYS][0] not in self._whole]:
+            if parts := [one for one in parts if self._merges and one[KEYS][0] not in self._whole]:
                 found.append((own, request, timestamp, reply, parts, source))
         if found:
             self._file.append([pack((origin, number, found, present))])
@@ -193,6 +207,8 @@ class OldWrites:
     def send(self, now_ms: float, reports: Mapping[str, Report | None]) -> bool:
         """Return whether the leaders have all."""
         layout, file = self._map.layout, self._file
+        if not self._merges:
+            return self._set_aside_page()
         if self._shards is None:
             receiver = receiver_of(self._map, self._datacenter, reports) if file.first <= file.last else ""
             if receiver is None:
@@ -207,6 +223,16 @@ class OldWrites:
         if self._shards:
             self.sender.send(now_ms, list(leaders_of(self._shards[0], layout, reports)))
         return not self._shards
+
+    def _set_aside_page(self) -> bool:
+        """Return whether none is left. These writes are overwrites, so a restart may set them aside again."""
+        self._next = max(self._next, self._file.first)
+        if self._next <= self._file.last and (node := self._host.log) is not None:
+            records = self._file.read(self._next, READ_BYTES)
+            if writes := [write for _, _, own, _ in map(unpack, records) for one in own for write in one[WRITES]]:
+                node.set_aside(writes)
+            self._next += len(records)
+        return self._next > self._file.last
 
     def _read_page(self, shard: Shard) -> None:
         records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(shard.ranges)

@@ -1,4 +1,4 @@
-"""Keeps the overwrites from an outbox that the leader cannot order, until an operator applies or deletes them.
+"""Keeps the overwrites that a node cannot order, until an operator applies or deletes them.
 
 The file is a plain stream of the datastore's commands, so it can be sent to any node's client port.
 """

@@ -291,6 +291,21 @@ def choose(world, machine):
     stuck.decide(leader=stuck.diagnosis().choices[0].leader)
 
 
+@pytest.mark.parametrize("writes", [0, 2])
+def test_one_datacenter_sets_aside_the_writes_from_before_it_learns_the_map(writes):
+    world, copies = changed(racks=3)
+    added = [one for one in stop(world, "dc1") if one not in copies]
+    start(copies, copies, with_position=True)
+    world.run(3)
+    for _ in range(writes):
+        ask(next(iter(copies)), "INCRBY", "count", 21, level="DC_QUORUM")
+    start(added)
+    choose(world, next(iter(copies)))
+    settle(world)
+    kept = [one[1] for one in world.counts if one[0] == "set aside"]
+    assert [b"count" in one and b"42" in one for one in kept] == [True] * bool(writes)
+
+
 @pytest.mark.parametrize(("count", "with_files"), [(1, True), (2, True), (3, True), (3, False)])
 def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_files):
     world, copies = changed(racks=3)
