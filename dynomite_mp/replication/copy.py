@@ -6,8 +6,8 @@ start or a wrong clock. A topology change (moves/transfer.py) reads from the sam
            applies the log up to N, and then the values
 
 A sync deletes nothing beforehand. It overwrites the receiver's keys with the source's, and then asks which of the
-receiver's keys the source lacks. That order is needed, because a write on a stale key can leave a value that the source
-does not have.
+receiver's keys the source is missing. That order is needed, because a write on a stale key can leave a value that the
+source does not have.
 
 Invariants:
 - values are applied exactly behind the entry at which they were read. So the receiver applies no entry while it waits
@@ -20,7 +20,7 @@ Invariants:
   outlasts elections;
 - a receiver keeps its source while a value's size explains the wait. Otherwise it would block the next source too;
 - a read that blocks the leader's datastore ends in time. Otherwise each successor would be asked, and be replaced too;
-- a copy lacks the keys that have expired by the source's clock. So that clock counts like one of the receiver's own.
+- a copy omits the keys that have expired by the source's clock. So that clock counts like one of the receiver's own.
 """
 
 import logging
@@ -154,7 +154,7 @@ class Copier:
         self._scan_anew(FULL)
 
     def note_moved_keys(self) -> None:
-        """An entry has moved keys that it does not name, so a scan that is under way may miss them."""
+        """Restart a running scan, which may miss keys that an entry has moved without naming them."""
         if self.is_scanning:
             self._scan_anew(FULL if self.goal is Goal.SYNC else self._passes)
 
@@ -171,12 +171,13 @@ class Copier:
         self._scan_anew(self._all_passes() if self.is_scanning else ())
 
     def _all_passes(self) -> Sequence[Pass]:
-        """A receiver that began empty has keys by now, and the next scan may not list some of them."""
+        """Return the passes for a new scan. A receiver that began empty has keys by now, and the next scan may not list
+        some of them."""
         return FULL if self.goal is Goal.SYNC and self._passes[0].which is Keys.ALL else self._passes
 
     def _choose_source(self) -> str:
-        """A sync prefers a follower, because reading a large value blocks the source. A replica that counts towards
-        commits asks only the leader, because it holds back entries while it waits."""
+        """Choose the replica to copy from. A sync prefers a follower, because reading a large value blocks the source.
+        A replica that counts towards commits asks only the leader, because it holds back entries while it waits."""
         peers, status = self._env.peers, self._env.peers.status_of(self._leader, self._shard.name)
         others = []
         if self.goal is Goal.SYNC and status and peers.is_current(self._leader) and not self._copy.datastore.evicts:
@@ -212,8 +213,8 @@ class Copier:
         return self._put() if self._arrived and self._arrived[0].values.seq == self._copy.log.last else None
 
     def _to_reload(self) -> list[bytes]:
-        """A write of several keys makes all of them dirty if one is. So keys that become dirty again are read together
-        with the others, or they could take turns for ever."""
+        """Return the dirty keys to read next. A write of several keys makes all of them dirty if one is. So keys that
+        become dirty again are read together with the others, or they could take turns for ever."""
         dirty, reloaded = self._copy.dirty, self._reloaded
         keys = list(islice(dirty, self._pager.page_keys))
         if not (self.is_scanning or reloaded.keys().isdisjoint(keys)):
@@ -224,7 +225,7 @@ class Copier:
         return keys
 
     def _is_usable(self, values: Values) -> bool:
-        """Whether the entry at which they were read is in the leader's log, and not yet passed here."""
+        """Return whether the entry at which they were read is in the leader's log, and not yet passed here."""
         log_info, term = self._log_info, values.epoch if values.term is None else values.term
         leaders = next((own for own, first in reversed(log_info.terms) if first <= values.seq), 0)
         return values.seq >= self._copy.log.last and term == leaders
@@ -261,7 +262,8 @@ class Copier:
         self._resize(page)
 
     def _resize(self, page: Sequence[Write]) -> None:
-        """With a position, a page's keys are dirty while it is applied, and the record must have room for them."""
+        """Adjust the page size. With a position, a page's keys are dirty while it is applied, and the record must have
+        room for them."""
         keys_most = max(1, DIRTY_KEYS_STORED // 2) if self._copy.has_position else PAGE_KEYS_MOST
         self._pager.resize(page, keys_most)
 
@@ -310,7 +312,8 @@ class Copier:
             self._advance(asked.own_cursor or None if asked.fetch.cursor is None else values.cursor, values.writes)
 
     def _put(self) -> Job[None]:
-        """The page stays in `_arrived` meanwhile, so that the scan does not count as finished."""
+        """Store the oldest page that has arrived. The page stays in `_arrived` meanwhile, so that the scan does not
+        count as finished."""
         copy, (asked, values) = self._copy, self._arrived[0]
         keys = [key for write in values.writes for key in write[KEYS] if write[KEYS][0] != FUNCTIONS]
         self._own_source.note_reloaded(keys)
@@ -406,7 +409,8 @@ class Source:
         self._retained[reader] = seq, self._env.now_ms
 
     def end_scans(self) -> None:
-        """The datastore may have restarted, or is about to change without entries, so the cursors are void."""
+        """End all scans. The datastore may have restarted, or is about to change without entries, so the cursors are
+        void."""
         self._scans, self._reading = {}, 0
 
     def note_reloaded(self, keys: Collection[bytes]) -> None:
@@ -422,8 +426,8 @@ class Source:
             self.fetches[member] = fetch
 
     def next_job(self) -> Job[None] | None:
-        """The caller's datastore must be the result of its log. If keys may have expired early there, it answers only
-        reloads, which its successor needs in order to catch up."""
+        """Return a job that answers a fetch, or None. The caller's datastore must be the result of its log. If keys may
+        have expired early there, it answers only reloads, which its successor needs in order to catch up."""
         if self.has_wrong_clock:
             return None
         for member, fetch in self.fetches.items():

@@ -54,7 +54,7 @@ def in_transactions(writes: Sequence[Write]) -> Iterator[tuple[Sequence[Write], 
 
 
 def may_be_partial(writes: Sequence[Write], refused: Collection[bytes]) -> bool:
-    """Whether a refused value has several commands. The first one may then have removed the old value."""
+    """Return whether a refused value has several commands. The first one may then have removed the old value."""
     return any(write[KIND] == MODIFY and write[KEYS][0] in refused for write in writes)
 
 
@@ -72,7 +72,7 @@ class Pager(Generic[Answer]):
         self._parts: list[Answer] = []  # of the answer that is arriving
 
     def skipped(self, dirty: Collection[bytes]) -> list[bytes]:
-        """Large keys that it has already. A scan may list a key twice."""
+        """Return the large keys that the receiver already has. A scan may list a key twice."""
         return [key for key in self._large if key not in dirty]
 
     def resize(self, page: Sequence[Write], keys_most: int, bytes_most: int = PAGE_BYTES) -> None:
@@ -95,7 +95,7 @@ class Pager(Generic[Answer]):
             self._large |= {keys[0]: None for keys in large if len(keys) == 1}
 
     def note_refused(self, keys: Collection[bytes], refusal: str, *, were_portable: bool) -> None:
-        """Of the values that it has just stored. After a refusal, it asks for the form that any datastore takes."""
+        """Record which stored values the datastore has refused. After a refusal, ask for the portable form."""
         is_stuck = keys and were_portable
         self.trouble = f"{REFUSED_VALUE} {next(iter(keys))!r:.200}: {refusal}" if is_stuck else ""
         self.is_portable = self.is_portable or bool(keys)

@@ -56,7 +56,8 @@ class Obstacle(NamedTuple):
 def view_with_log(
     shard: Shard, statuses: Mapping[str, Status], linked: Collection[str], *, needs_quorum: bool
 ) -> ShardView:
-    """`statuses` are those of the reachable replicas. `linked` are this node and those that it reaches directly."""
+    """Build a shard's view from its log. `statuses` are those of the reachable replicas. `linked` are this node and
+    those that it reaches directly."""
     leader = max(statuses, key=lambda one: statuses[one].precedence, default="")
     leading = statuses[leader] if leader and statuses[leader].role else None
     lags_ms = {member: lag_ms for member, _, lag_ms in leading.lags} if leading else {}

@@ -117,7 +117,8 @@ def entry_of(packed: bytes) -> Entry:
 
 
 def is_kept(write: Write) -> bool:
-    """Whether it only keeps writes for a hand-over, packed in place of its reply. A checkpoint has their effect."""
+    """Return whether it only keeps writes for a hand-over, packed in place of its reply. A checkpoint has their
+    effect."""
     if write[KIND] == REPLAY:
         return write[EXPECTED].startswith(KEPT)
     return write[KIND] == CANCELLED and not write[KEYS]

@@ -33,7 +33,7 @@ def pieces_of(sender: str, shard: str, append: Append) -> list[bytes]:
 
 
 def compressed(frame: bytes) -> bytes:
-    """For a link between datacenters. A frame that does not get smaller stays as it is.
+    """Compress a frame for a link between datacenters. A frame that does not get smaller stays as it is.
 
     zlib is slowest on values that are compressed or encrypted already, so a sample decides about a large frame."""
     if len(frame) >= 8 * SAMPLE_BYTES:
@@ -45,5 +45,5 @@ def compressed(frame: bytes) -> bytes:
 
 
 def opened(frame: bytes | bytearray) -> tuple[str, list[tuple[str, Message]]]:
-    """The sender of a frame, and its messages with their shards."""
+    """Return the sender of a frame, and its messages with their shards."""
     return frame_fields(zlib.decompress(frame) if frame[0] == ZLIB_MARK else frame, MESSAGES, Requests)

@@ -119,7 +119,7 @@ class Keys(IntEnum):
 
 
 class CatchingUp(IntEnum):
-    """Whether a shard lacks writes of another datacenter that no log will send."""
+    """Whether a shard is missing writes of another datacenter that no log will send."""
 
     NO = 0
     COPIES = 1
@@ -203,7 +203,7 @@ class Status(NamedTuple):
     is_reading: bool = False
     """It reads values for another replica, and their size explains the time that this has taken."""
     may_have_evicted: bool | None = None
-    """Its datastore evicts, or may still lack keys that were evicted. None: unknown, as of a node of 0.3.0."""
+    """Its datastore evicts, or may still be missing keys that were evicted. None: unknown, as of a node of 0.3.0."""
     terms: Sequence[tuple[int, int]] = ()
     """Of a leader: the last terms of its log with their first entries, its own included."""
     may_predate_shard: bool = False
@@ -434,7 +434,7 @@ class RemoteFetch(NamedTuple):
     which: int
     cursor: int | bytes
     have: dict[int, int]
-    """Keys count as changed if they have a write that this vector lacks."""
+    """Keys count as changed if they have a write that this vector is missing."""
     keys: Sequence[bytes] = ()
     """In place of a scan: those of them that do not exist are wanted."""
     is_credit: bool = False

@@ -171,7 +171,7 @@ UnmergedEntry = tuple[int, int, Sequence[Operation], dict[bytes, int]]
 
 
 class Unmerged(NamedTuple):
-    """Writes that a shard's log lacks, for its leader to merge."""
+    """Writes that a shard's log is missing, for its leader to merge."""
 
     number: int
     shard: str
@@ -219,7 +219,7 @@ class Facts(NamedTuple):
     last_database: int = 0
     """The last one with keys."""
     missing_database: int = 0
-    """The first one that the node serves and its datastore lacks; 0: none."""
+    """The first one that the node serves and its datastore is missing; 0: none."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (
@@ -234,6 +234,6 @@ def frame_of(envelope: Envelope, message: Any) -> bytes:
 
 
 def opened(frame: bytes) -> tuple[Envelope, Any]:
-    """The message is None if it is of a later release."""
+    """Decode a frame into its envelope and message. The message is None if it is of a later release."""
     envelope, index, fields, *_ = unpack(frame)
     return known(Envelope, envelope), known(MESSAGES[index], fields) if index < len(MESSAGES) else None

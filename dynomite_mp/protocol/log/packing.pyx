@@ -29,7 +29,7 @@ cdef object crc32 = zlib.crc32
 
 
 cpdef bytes pack(value):
-    """A large value is measured first, so that it is copied only once."""
+    """Encode a value as msgpack. A large value is measured first, so that it is copied only once."""
     cdef Packer out = Packer(&SCRATCH[0], SCRATCH_BYTES, 0)
     cdef bytes packed
     put_value(&out, value, 0)

@@ -33,7 +33,8 @@ cdef extern from *:
 
 
 def compile_constructors(*kinds):
-    """A named tuple's constructor is interpreted. From now on, a call with all fields by position skips it."""
+    """Speed up the constructors of these named tuples. A named tuple's constructor is interpreted. From now on, a call
+    with all fields by position skips it."""
     for kind in kinds:
         if not (issubclass(kind, tuple) and type(vars(kind).get("_fields")) is tuple):
             raise TypeError(f"{kind} is no named tuple")

@@ -119,7 +119,7 @@ cdef class Strings(Slices):
                 self.append(string)
 
     cpdef Strings part(self, Py_ssize_t start, Py_ssize_t end):
-        """The result may be this list itself, so it must not be changed."""
+        """Return the strings from `start` to `end`. The result may be this list itself, so it must not be changed."""
         if start <= 0 and end >= self.used:
             return self
         cdef Strings found = Strings.__new__(Strings)
@@ -163,7 +163,7 @@ cdef class Keys(Strings):
         return &self.buckets[at]
 
     cdef int index_all(self) except -1:
-        """Afterwards the table has all keys, and room for one more."""
+        """Add all keys to the hash table, and leave room for one more."""
         cdef size_t mask = 63, old, at
         cdef Bucket* grown
         if 2 * <size_t>self.used > self.mask:
@@ -261,7 +261,7 @@ cdef class Writes(Slices):
 
     cdef int begin(self, int kind, int64_t database, Py_ssize_t key_count, Slice command, Slice expected,
                    int64_t deadline) except -1:
-        """The caller pushes the keys next."""
+        """Begin a write. The caller pushes the keys next."""
         if not (0 <= kind < 256 and 0 <= database < 1 << 23):
             raise ValueError(f"a write has the kind {kind} and the database {database}")
         self.push(command, kind | key_count << 8 | database << 40)
@@ -280,7 +280,7 @@ cdef class Writes(Slices):
         return 0
 
     cpdef append(self, write, int64_t number=0):
-        """Its keys get the number."""
+        """Append a write, and give its keys the number."""
         cdef Py_ssize_t at
         kind, database, names, given, reply, deadline = write
         cdef bytes command = exact(given), expected = exact(reply)

@@ -44,7 +44,7 @@ cdef inline uint64_t take_head(Slice* rest, int size) except? 1:
 
 
 cdef int64_t take_number(Slice* rest) except? -3:
-    """A deadline of an earlier release may exceed INT64_MAX, and is cut to that."""
+    """Decode an integer. A deadline of an earlier release may exceed INT64_MAX, and is cut to that."""
     cdef int mark = next_mark(rest), size = 1 << (mark & 3)
     if mark < 0x80 or mark >= 0xe0:
         return <int8_t>take_bytes(rest, 1)[0]
@@ -96,7 +96,7 @@ cdef inline int set_field(tuple fields, Py_ssize_t at, value) except -1:
 
 
 cdef object take_value(Slice* rest, bint is_lua, int depth):
-    """Arrays become tuples. `is_lua`: they become lists, and text stays bytes."""
+    """Decode the next value. Arrays become tuples. `is_lua`: they become lists, and text stays bytes."""
     cdef int mark = next_mark(rest)
     cdef Slice string
     cdef Py_ssize_t at, count
@@ -203,7 +203,7 @@ cpdef Strings strings_in(bytes packed):
 
 
 cpdef sliced_entry(bytes packed, kind):
-    """`kind` is entries.Entry."""
+    """Decode an entry whose writes are slices of `packed`. `kind` is entries.Entry."""
     cdef Slice rest = slice_of(packed)
     cdef Py_ssize_t count = take_count(&rest, False), at
     cdef tuple fields = PyTuple_New(count)

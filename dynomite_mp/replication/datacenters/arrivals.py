@@ -94,7 +94,7 @@ class Arrivals:
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
-        self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides lack a skipped write
+        self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides are missing a skipped write
         self._sender: Arrived | None = None
         self._marks: dict[bytes, Marks] = {}
 
@@ -103,7 +103,7 @@ class Arrivals:
         return self._merger.now_ms * 1000
 
     def merge(self, entry: Arrived, runs: Iterable[Run], marks: Mapping[bytes, Marks]) -> Job[list[Merged]]:
-        """`marks` are those of the writes that the window does not have."""
+        """Merge a remote entry's writes. `marks` are those of the writes that the window does not have."""
         self._sender = entry
         self._marks.update(marks)
         operations: list[Merged] = []
@@ -213,7 +213,7 @@ class Arrivals:
             return judge(page, theirs, ours, window, self._own, self._absent, asked)
         ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
         verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent, asked)
-        # The value may lack a write that its vector claims, and a third datacenter may have that write.
+        # The value may be missing a write that its vector claims, and a third datacenter may have that write.
         return verdict._replace(sends=True) if verdict.takes and UNLIMITED in own.values() else verdict
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
@@ -231,7 +231,7 @@ class Arrivals:
         return [(taken, entry.clock, pack((entry.seen, Lifetime().packed)), FROM_REMOTE_VALUE)] if taken else []
 
     def note_missing(self, missing: MissingValues) -> None:
-        """Before the transaction, whose record claims the skipped writes."""
+        """Update the missing values. Call this before the transaction, whose record claims the skipped writes."""
         missing.remove(self._values)
         for key, (place, is_needed, _) in self._merger.to_want.items():
             if is_needed:
@@ -285,7 +285,7 @@ class Arrivals:
         return [(self._repeated(value, standing), entry.clock, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
-        """The writes of a whole value, and on top of it those that it lacks."""
+        """Return the writes of a whole value, followed by the writes that it is missing."""
         new = self._datastore.conflicts
         if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(item.write for item in items))):
             conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
@@ -297,8 +297,8 @@ class Arrivals:
         return [*value, *((REPLAY, *write[1:]) for write in again)]
 
     def _standing(self, window: KeyWindow, items: Iterable[Item], value: Lifetime) -> list[Item]:
-        """Those of the writes that count on top of a whole value. The others have expired, or a later overwrite or
-        change of the expiry has replaced them."""
+        """Return the writes that count on top of a whole value. The others have expired, or a later overwrite or change
+        of the expiry has replaced them."""
         kind = self._datastore.conflicts().kind
         latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
         for item in window.items:
@@ -315,7 +315,7 @@ class Arrivals:
     # ---- after the transaction
 
     def finish(self, executed: Executed, failed: Sequence[bytes]) -> Job[list[Write]]:
-        """Returns the writes that tell the other datacenters which whole values are wanted, and those that were."""
+        """Return the writes that tell the other datacenters which whole values are wanted, and those that were."""
         datastore, entry = self._datastore, self._sender
         assert entry is not None
         sender, absent = entry.place, set(executed.absent)
@@ -363,7 +363,7 @@ class Arrivals:
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:
-        """The datastore refuses the value in its portable form too, so asking again would never end."""
+        """Return whether the datastore refuses the value's portable form too, so that asking again would never end."""
         window = self._window.keys.get(key)
         requests = [item.write for item in window.items if item.write[KIND] == WANTED] if window is not None else []
         if key in self._values and requests and unpack(requests[-1][EXPECTED])[WANTED_FORM] == PORTABLE:
@@ -373,10 +373,11 @@ class Arrivals:
 
 
 def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:
-    """`request`: the place that is asked, whether the value is needed, and how it is wanted."""
+    """Build a request for a whole value. `request`: the place that is asked, whether the value is needed, and how it is
+    wanted."""
     return WANTED, 0, (key,), b"", pack((*request, lifetime.packed)), 0
 
 
 def _has_later(entry: Arrived, window: KeyWindow) -> bool:
-    """Of two concurrent whole values, the later one wins."""
+    """Return whether the key has a later concurrent whole value, which wins over the entry's."""
     return window.has_later_value(entry.origin, entry.seen, entry.clock)

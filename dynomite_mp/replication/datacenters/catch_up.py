@@ -1,10 +1,10 @@
 """Gets the writes that no log will send, as whole values from any datacenter that has them.
 
     the shard is empty                                     all keys, from the shards of one datacenter
-    the shard's keys have no position in this generation   the same, and then those that the source lacks
+    the shard's keys have no position in this generation   the same, and then those that the source is missing
     the sender's log has dropped entries                   the changed keys, from the sender
     a datacenter is absent, or has a new origin            the changed keys, from a shard that has more of its log
-    the source no longer knows which keys have changed     all keys, and then those that the source lacks
+    the source no longer knows which keys have changed     all keys, and then those that the source is missing
     the source has keys that predate its log               all keys
     the source has noticed that another origin has gone    the changed keys
     another catch-up has passed over the source's entries  the keys whose values it has asked for
@@ -20,7 +20,7 @@ value already has.
 Invariants:
 - positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
 - a page is merged only in a form that the datastore can read, because its marks and positions claim the values;
-- a shard takes values only if it knows all its writes that the source lacks. Otherwise it waits for the source to
+- a shard takes values only if it knows all its writes that the source is missing. Otherwise it waits for the source to
   catch up. If the source cannot do that either, an operator decides;
 - before its positions claim a lost write of its own that the source has skipped, a shard looks for the result in the
   other reachable datacenters. Otherwise it would answer the source's request with an older value;
@@ -83,7 +83,7 @@ class CatchUp:
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
         self.forks: Seen = {}  # see rollbacks.py
         self.coming: Seen = {}
-        """What the shard lacks, and can get by a catch-up."""
+        """What the shard is missing, and can get by a catch-up."""
 
     def origins_of_keys(self) -> Job[dict[int, int]]:
         """Return the origins that account for the keys of a leader that has lost its position."""
@@ -213,12 +213,12 @@ class CatchUp:
         return is_known and any(remote_origins(status.origins) for status in sources.values())
 
     def _awaits_pages(self) -> bool:
-        """A leader of release 0.3.0 sends its keys to an empty shard by itself."""
+        """Return whether to wait for a leader of release 0.3.0, which sends its keys to an empty shard unasked."""
         statuses = (one.status for one in self._shippers.values() if one.status and one.status.first is None)
         return any(self._is_undecided or sync_of(self._copy.origins, one.origin) is Sync.FILLS for one in statuses)
 
     def _choose(self, sources: Sources) -> None:
-        """A shard that its own source blocks may be unblocked by a third datacenter, so those come last."""
+        """Choose the sources. Those that block the shard come last, because a third datacenter may unblock it."""
         modes = {one: self._mode(one, status) for one, status in sources.items() if self._has_gap(one, status)}
         unsent, origins = {one.remote.place for one, mode in modes.items() if mode is None}, self._copy.origins
         for one, status in sources.items():
@@ -272,7 +272,7 @@ class CatchUp:
                 yield slot(Slot.LEFT, origin), clock
 
     def _mode(self, shipper: Shipper, status: RemoteStatus) -> Mode | None:
-        """Return None if the shard may have writes that the source lacks, and that it cannot name.
+        """Return None if the shard may have writes that the source is missing, and that it cannot name.
 
         Of two shards with keys from before their logs, the one with the older keys first adds the other's."""
         place, positions = shipper.remote.place, self._positions
@@ -284,8 +284,8 @@ class CatchUp:
         return Mode.ADDS if others and (not own or min(own) < min(others)) else None
 
     def has_supplied(self, shipper: Shipper) -> bool:
-        """Whether that shard has everything of this one that no log will send. It may take until a silent datacenter
-        counts as absent. A leader of release 0.3.0 takes no catch-up."""
+        """Return whether that shard has everything of this one that no log will send. It may take until a silent
+        datacenter counts as absent. A leader of release 0.3.0 takes no catch-up."""
         if (status := shipper.status) is None or status.first is None:
             return status is not None
         if any(self._departures()) or not all(one.status or self.is_absent(at) for at, one in self._shippers.items()):
@@ -388,7 +388,7 @@ class CatchUp:
             self._ask(own, keys)
 
     def restart(self) -> None:
-        """The shard has lost writes that its requests have claimed, so the source has left their keys out."""
+        """Restart the round: the shard has lost writes that its requests claimed, so the source omitted their keys."""
         if self._round is not None:
             self._round.plan(is_full=self._round.is_full)
 
@@ -435,7 +435,8 @@ class CatchUp:
         return own is self._round and own.fetch is not None
 
     def take_page(self) -> Page | None:
-        """The caller's transaction merges the page and stores its origins. If it fails, this leader's term ends."""
+        """Return the next page. The caller's transaction merges the page and stores its origins. If it fails, this
+        leader's term ends."""
         own = self._round
         assert own is not None and own.fetch is not None
         shipper, values = own.sources[0].shipper, own.arrived.pop(own.index)
@@ -483,7 +484,7 @@ class CatchUp:
         return page._replace(is_last=is_last)
 
     def finish(self) -> None:
-        """The log has the last page."""
+        """End the catch-up, once the log has its last page."""
         self._round, self._env.has_update = None, True
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:

@@ -1,9 +1,9 @@
 """What a shard does with a whole value from a catch-up.
 
-    the value has no write that the key lacks            it is ignored
+    the value has no write that the key is missing       it is ignored
     the source has skipped a write, has asked for its    it is ignored, and the source gets the key's value
       result, and has no later write
-    the key has no write that the value lacks            the value replaces the key, whatever the clocks say
+    the key has no write that the value is missing       the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
     otherwise                                            the side with the latest write wins
@@ -64,14 +64,15 @@ class Verdict(NamedTuple):
     repeats: Sequence[Item] = ()
     sends: bool = False
     asks: int = 0
-    """The place that has a write which the shard's positions will claim, and which the key may lack."""
+    """The place that has a write which the shard's positions will claim, and which the key may be missing."""
 
 
 def judge(
     page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = (), asked: int = 0
 ) -> Verdict:
-    """`ours` are the marks of the writes that `window` does not have, and `own` is the shard's origin. `absent` are
-    the places that answer no request. `asked`: the place whose value the key waits for; see missing_values.py."""
+    """Decide how to merge a copied value. `ours` are the marks of the writes that `window` does not have, and `own` is
+    the shard's origin. `absent` are the places that answer no request. `asked`: the place whose value the key waits
+    for; see missing_values.py."""
     supplier, seen = theirs.supplier, page.values.seen
     has_result = bool(asked) and not (supplier or is_ahead(page.mine, seen, asked))
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
@@ -86,12 +87,12 @@ def judge(
 
 
 def has_lost_write(page: Page, theirs: Marks, own: int) -> bool:
-    """Whether the source waits for the result of a write that this shard has lost with all its keys."""
+    """Return whether the source waits for the result of a write that this shard has lost with all its keys."""
     return theirs.supplier == place_of(own) and page.mode is Mode.FILLS
 
 
 def awaits_result(values: RemoteValues, mine: Seen, place: int) -> bool:
-    """Whether the source waits for a value from that place, and has writes that the place has lost."""
+    """Return whether the source waits for a value from that place, and has writes that the place has lost."""
     suppliers = (Marks.unpacked(marks).supplier for _, _, marks in values.rows)
     return is_ahead(values.seen, mine, place) and place in suppliers
 
@@ -101,13 +102,13 @@ def is_ahead(vector: Seen, other: Seen, place: int) -> bool:
 
 
 def _may_have_any(page: Page, window: KeyWindow, items: Sequence[Item]) -> bool:
-    """Whether a whole value may have brought the source one of these writes, which its vector lacks."""
+    """Return whether a whole value may have brought the source one of these writes, which its vector is missing."""
     is_copied = len(window.unseen(0, joined(page.values.seen, page.copied))) < len(items)
     return is_copied or any(item.clock < window.unseen_value({}) for item in items)
 
 
 def _has_skipped(theirs: Marks, ours: Marks, window: KeyWindow, floor: Seen, seen: Seen) -> bool:
-    """Whether the source claims a write that is later than all its marks. After a conflict, its request for that
+    """Return whether the source claims a write that is later than all its marks. After a conflict, its request for that
     write's result names no supplier."""
 
     def clocks(vector: Seen) -> set[int]:
@@ -120,7 +121,7 @@ def _has_skipped(theirs: Marks, ours: Marks, window: KeyWindow, floor: Seen, see
 def _compare(
     page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int], *, has_result: bool
 ) -> Verdict:
-    """`has_result`: the value has the write that the shard has skipped."""
+    """Compare a copied value with the local key. `has_result`: the value has the write that the shard has skipped."""
     floor, mine = page.values.floor, joined(page.mine, ours.contains)
     is_untouched = not (window.items or ours.writes or ours.value)
     if page.is_plain and is_untouched and theirs == Marks():
@@ -139,7 +140,7 @@ def _compare(
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
         return Verdict(not (unseen or new_value or unnamed or items or value))
-    # The key may lack a write that the shard's vector claims. Its value must not be the answer to the source's request.
+    # The key may be missing a write that the shard's vector claims. Its value must not answer the source's request.
     is_incomplete = not (unnamed or items) and (has_result or (is_wanted and window.awaits_value(seen.get(own, 0))))
     if not (unseen or new_value or is_incomplete):
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):

@@ -110,7 +110,7 @@ class Peering:
         return self.catch_up.is_filling
 
     def begin(self, *, has_lost_position: bool, may_miss_entries: bool) -> Job[None]:
-        """Before the leader's first entry, which stores the origins."""
+        """Prepare the exchange before the leader's first entry, which stores the origins."""
         copy = self._copy
         self._written = copy.log.number_of(copy.log.last)
         for newest in map(entry_of, copy.log.read(copy.log.last, 0)):
@@ -141,7 +141,7 @@ class Peering:
         return origins
 
     def _renewed(self, fork: int) -> dict[int, int]:
-        """Entries behind the fork keep their origin if another receiver may have them. It would merge them twice."""
+        """Renew the origin. Entries past the fork keep theirs if a new one could make a receiver merge them twice."""
         entries, positions = self._copy.log, self._positions
         if len(self.shippers) == 1 or self._exposed <= fork:
             return positions.renewed(fork)
@@ -152,8 +152,8 @@ class Peering:
         return max(self._env.host.wall_us(), self._clock)
 
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
-        """`origins` are those behind the entry. It is sent if it has something to say, and otherwise now and then, so
-        that the other datacenters learn what they may forget."""
+        """Timestamp an entry; `origins` are those behind it. An entry without content for the other datacenters is sent
+        only now and then, so that they learn what they may forget."""
         self._clock = (max(self.now_us(), self.flushes.latest(origins)) // RANKS + 1) * RANKS + self._rank
         self._copy.missing.note(entry)
         writes = [one[WRITES] for one in entry.operations if one[SOURCE] in MERGED or not one[WRITES]]
@@ -223,7 +223,7 @@ class Peering:
         return is_inherited and not (self.is_filling or has_old_release)
 
     def _misses_writes(self) -> bool:
-        """Whether a datacenter that can stand in for this shard has writes from before this leader's start."""
+        """Return whether a datacenter that can stand in for this shard has writes from before this leader's start."""
         if self.catch_up.state is CatchingUp.WAITS:
             return False
         for status in (one.status for one in self.shippers if one.status and one.status.serves):
@@ -243,7 +243,7 @@ class Peering:
         return bool(self.origin) and not (len(self.shippers) > 1 and self._is_meeting)
 
     def on_commit(self, *, is_urgent: bool) -> None:
-        """While a request is on its way, entries gather until the next tick. Larger frames compress better."""
+        """Ship committed entries. While a request is in flight, wait for the tick: larger frames compress better."""
         if not self._has_begun and self._fork is None and self._copy.commit >= self._begins_with:
             self._has_begun = self._env.has_update = True
         self._supplier.on_commit()
@@ -264,11 +264,11 @@ class Peering:
 
     @property
     def has_unconfirmed(self) -> bool:
-        """Whether a reachable datacenter lacks a committed entry."""
+        """Whether a reachable datacenter is missing a committed entry."""
         return any(one.status and one.confirmed < self._copy.commit for one in self.shippers)
 
     def send_now(self, seq: int) -> tuple[int, ...]:
-        """A client in another datacenter waits for that entry. Returns Replies.after for it."""
+        """Ship an entry for which a client in another datacenter waits, and return its Replies.after."""
         self.ship()
         return (self.origin, self._copy.log.number_of(seq)) if self.origin else ()
 
@@ -360,8 +360,8 @@ class Peering:
                 self._arrived |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): asked.request.timestamp}
 
     def release(self) -> list[Asked]:
-        """The entries whose predecessors from third datacenters have been merged, and the requests that have awaited
-        an entry. Nothing waits for a datacenter that no node can reach, or that has no leader."""
+        """Return the entries whose predecessors from third datacenters have been merged, and the requests that have
+        awaited an entry. Nothing waits for a datacenter that no node can reach, or that has no leader."""
         if not (self._held or self._awaiting or self._repeated):
             return []
         peers = self._env.peers
@@ -412,7 +412,7 @@ class Peering:
         return not _has_writes(request) or self.history.read_some(place_of(origin), self._vector(origin, request))
 
     def arrivals(self, request: Request) -> Arrivals | None:
-        """For a transaction from this request on, behind `has_read_log`. None: the request has no writes."""
+        """Return the Arrivals of a transaction from this request on, or None without writes. Needs `has_read_log`."""
         return self._new_arrivals(is_filling=self.is_filling) if _has_writes(request) else None
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
@@ -423,7 +423,7 @@ class Peering:
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
     ) -> Job[Sequence[Merged]]:
-        """`origins` are those of the transaction, and get the state of a sync."""
+        """Merge a remote request. `origins` are those of the transaction, and get the state of a sync."""
         number, clock = request.number, request.timestamp
         writes, present, absent, seen, page, moves, *times = request.payload
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
@@ -468,15 +468,15 @@ class Peering:
         return [wanted(key, (place, True, WHOLE), Lifetime.worst()) for key, place in keys.items()]
 
     def on_merged(self, origin: int, request: Request, entry: Entry, *, has_writes: bool) -> None:
-        """The log has the transaction that ended with this request."""
+        """Record that the log has the transaction that ended with this request."""
         self._seen_by[place_of(origin)] = self._vector(origin, request)
-        if has_writes:  # otherwise the window may lack the entries before this one
+        if has_writes:  # otherwise the window may be missing the entries before this one
             self.history.note(entry)
         if not self.serves:
             self.find_receivers()
 
     def on_page(self, *, is_last: bool) -> None:
-        """The log has the transaction of a page."""
+        """Record that the log has the transaction of a page."""
         self._last_page = self._copy.log.last
         if is_last:
             self.catch_up.finish()
@@ -484,7 +484,7 @@ class Peering:
             self.find_receivers()
 
     def forget_old(self) -> None:
-        """A datacenter with a new origin may have lost what it had seen."""
+        """Trim the merge history. A datacenter with a new origin may have lost what it had seen."""
         seqs, reachable = [], []
         for place, shipper in self._by_place.items():
             seen = self._seen_by.get(place)

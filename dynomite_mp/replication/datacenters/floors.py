@@ -1,7 +1,7 @@
 """Keeps a shard from choosing between two datacenters that no longer know which keys they have written.
 
-A source sends all keys if the shard lacks writes below the source's floor. Any copied value may then have such a write.
-If a second source lacks those writes and sends all keys too, nothing shows which of two values is newer. A copied
+A source sends all keys if the shard is missing writes below the source's floor. Any copied value may then have one.
+If a second source is missing those writes and sends all keys too, nothing shows which of two values is newer. A copied
 floor passes on with the values to the next shard that copies them.
 
 Invariant: a shard merges the writes below a source's floor only if that source has the writes below all copied floors.
@@ -76,7 +76,7 @@ class Floors:
         return found
 
     def may_merge(self, source: Shipper, vector: Seen) -> bool:
-        """Whether the shard can tell which values of a source with that vector are stale."""
+        """Return whether the shard can tell which values of a source with that vector are stale."""
         place, positions = source.remote.place, self._positions
         if not covers(vector, positions.floor(place)):
             return False

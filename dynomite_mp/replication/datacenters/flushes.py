@@ -6,7 +6,7 @@ times. So a flush arrives after an overflow of the log too, and through a third 
 Invariants:
 - a shard stores a time in the transaction that carries the flush out;
 - an entry is merged only behind the flushes that its sender had;
-- a sender that lacks a flush contributes no earlier write, and no whole value.
+- a sender that is missing a flush contributes no earlier write, and no whole value.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -63,7 +63,7 @@ class Flushes:
         return name, later.timestamp, later.flush(() if _includes(ranges, self._shard.ranges) else ranges), misses
 
     def finish(self, name: int) -> None:
-        """The transaction has run."""
+        """Remove a due flush after its transaction has run."""
         del self._due[name]
         self.is_ready = False
 

@@ -75,13 +75,13 @@ class Forwarding:
         self._awaits = 0
         self._outgoing: dict[bytes, deque[Outgoing]] = {}  # by key
         self.has_failed_over = False
-        """The shard's leader may lack writes that another datacenter has taken from this node."""
+        """The shard's leader may be missing writes that another datacenter has taken from this node."""
 
     def note_status(self, status: RemoteStatus) -> None:
         self.moves |= moves_in(status.origins)
 
     def takes_any(self, commands: Sequence[bytes], level: int) -> bool:
-        """Returns whether `take_write` would take one of these."""
+        """Return whether `take_write` would take one of these."""
         return level == AT_EVERY_DATACENTER or self.homes.has_any(commands)
 
     def stays_local(self, command: bytes, level: int) -> bool:
@@ -95,7 +95,7 @@ class Forwarding:
         return found is not None and found[RULE] == STREAMS and self.homes.home_of(*found, self.moves) != usual
 
     def take_write(self, asker: Any, command: bytes, level: int, protocol: int) -> bool:
-        """Returns whether one datacenter orders the write, and it is on its way there."""
+        """Return whether one datacenter orders the write, and it is on its way there."""
         if level != AT_EVERY_DATACENTER and self.homes.rule_of(command) is None:
             return False
         deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
@@ -120,7 +120,8 @@ class Forwarding:
         self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
 
     def _send_behind_local_writes(self, write: Outgoing, datacenter: str) -> None:
-        """Without a leader that can answer, the write goes at once: the home serves while this shard does not."""
+        """Forward a write after the earlier local writes. Without a leader that can answer, the write goes at once: the
+        home serves while this shard does not."""
         for key in write.keys:
             self._outgoing.setdefault(key, deque()).append(write)
         env, local = self._env, self._local
@@ -198,7 +199,8 @@ class Forwarding:
         return not missing.issuperset(self._env.remote)
 
     def _may_serve(self, shard: Shard) -> bool:
-        """A silent replica may have the keys, unless its node is known not to run."""
+        """Return whether a shard may serve its keys. An unresponsive replica may have the keys, unless its node is
+        known not to run."""
         peers = self._env.peers
         heard = {one: status for one in shard.members if (status := peers.status_of(one, shard.name))}
         if any(known(RemoteStatus, one.remote).is_filling for one in heard.values() if one.remote):
@@ -207,14 +209,14 @@ class Forwarding:
         return has_silent or any(one.position > START for one in heard.values())
 
     def keys_of(self, pending: Pending) -> list[bytes]:
-        """Of a client's request; a request of the node itself has none."""
+        """Return the keys of a client's request; a request of the node itself has none."""
         if pending.kind not in (READ, WRITE):
             return []
         commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
         return [key for command in commands for key in self._commands.keys_of(command)]
 
     def fail_over(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
-        """Of a request that has no leader here. Returns whether another datacenter has taken it."""
+        """Offer a request that has no leader here to another datacenter, and return whether one has taken it."""
         if pending.then is not None or pending.kind not in (READ, WRITE):
             return False
         if not (has_no_data or (self._env.limits.reads_remote and pending.kind == READ)):
@@ -271,7 +273,7 @@ class Forwarding:
             writes.popleft()
 
     def fail_back(self) -> list[Pending]:
-        """The shard has a leader again. Returns the requests that it answers when it has the failed-over writes."""
+        """Return the requests that the shard's new leader answers once it has the failed-over writes."""
         self._drop_answered()
         if self._failed_over:
             return []

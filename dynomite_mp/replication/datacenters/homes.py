@@ -44,7 +44,7 @@ class Homes:
         self._shards = [(one.place, env.host.keys_in(one.shard)) for one in (self._own, *remote)]
 
     def rule_of(self, command: bytes) -> tuple[str, bytes] | None:
-        """Of a write: the first rule that one of its keys has, and that key."""
+        """Return the first rule that matches one of a write's keys, and that key."""
         is_stream = self._commands.writes_stream(command)
         keys = self._commands.keys_of(command) if self._tests or is_stream else ()
         for rule, test in self._tests:
@@ -54,11 +54,12 @@ class Homes:
         return (STREAMS, keys[0]) if is_stream and keys else None
 
     def has_any(self, commands: Iterable[bytes]) -> bool:
-        """Whether one of these writes has a rule."""
+        """Return whether one of these writes has a rule."""
         return any(map(self.rule_of if self._tests else self._commands.writes_stream, commands))
 
     def home_of(self, rule: str, key: bytes | None, origins: Mapping[int, int]) -> str:
-        """Without a key: by the latest move that is known of any key of the shard."""
+        """Return the key's home datacenter. Without a key, use the latest move that is known of any key of the
+        shard."""
         return self._names.get(self._latest(rule, key, origins) % (1 << NAME_BITS), self.rules[rule])
 
     def is_elsewhere(self, command: bytes, origins: Mapping[int, int]) -> bool:
@@ -66,7 +67,7 @@ class Homes:
         return found is not None and self.home_of(*found, origins) != self._own.datacenter
 
     def move(self, order: tuple[str, str, bool], origins: Mapping[int, int]) -> dict[int, int]:
-        """What this shard's log records of an order to move a home; nothing if it is for another datacenter."""
+        """Return what this shard's log records of an order to move a home; nothing if it is for another datacenter."""
         rule, target, is_forced = order
         if rule not in self.rules or target not in self._names.values():
             return {}

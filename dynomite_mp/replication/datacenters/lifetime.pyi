@@ -22,15 +22,16 @@ class Lifetime:
     @property
     def has_no_deadline(self) -> bool: ...
     def note_read(self, deadline_ms: int | None, now: int) -> None:
-        """The whole value was read. It has that deadline, or 0; None: there is no key."""
+        """Record that the whole value was read. It has that deadline, or 0; None: there is no key."""
     def outlasts(self, other: Lifetime, now: int) -> bool:
-        """Whether this value must not be replaced by the other one."""
+        """Return whether this value must not be replaced by the other one."""
     def first_to_count(self, writes: Iterable[tuple[int, Write]], now: int) -> int:
         """Return the clock from which writes count on top of this value. None of them changes the expiry."""
 
 @final
 class Lifetimes:
     def of(self, key: bytes, now: int, was_absent: bool = ...) -> Lifetime:
-        """As it is behind the writes of the transaction. `was_absent`: the transaction has found no such key."""
+        """Return the key's lifetime after the transaction's writes. `was_absent`: the transaction has found no such
+        key."""
     def replace(self, key: bytes, other: Lifetime, first_repeated: int | None, now: int) -> Lifetime:
-        """The other value is taken, and the writes from that clock on are repeated on top of it."""
+        """Adopt another value's lifetime; the writes from `first_repeated` on are repeated on top of that value."""

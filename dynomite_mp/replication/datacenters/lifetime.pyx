@@ -19,7 +19,8 @@ EXPIRY = "expiry"                   # see Conflicts.kind
 
 
 cdef int64_t deadline_us(deadline_ms) except? -1:
-    """A client may give any deadline that fits into 64 bits as milliseconds."""
+    """Convert a deadline to microseconds without overflow. A client may give any deadline that fits into 64 bits as
+    milliseconds."""
     return min(deadline_ms, (ABSENT - 1) // 1000) * 1000 if deadline_ms > 0 else NEVER
 
 
@@ -38,7 +39,7 @@ cdef class Lifetime:
 
     @staticmethod
     def worst():
-        """Any other value replaces this one."""
+        """Return the lifetime of a value that any other value replaces."""
         cdef Lifetime new = Lifetime.__new__(Lifetime)
         new.complete_since = NEVER
         return new
@@ -57,7 +58,7 @@ cdef class Lifetime:
     # ---- the log
 
     cdef int note_found(self, deadline_ms) except -1:
-        """A write has found the key with this deadline."""
+        """Record that a write has found the key with this deadline."""
         cdef int64_t deadline = deadline_us(deadline_ms)
         self.first_deadline = min(self.first_deadline, deadline)
         if not self.changed:
@@ -105,7 +106,8 @@ cdef class Lifetime:
         return 0
 
     cdef void note_passed(self, int64_t now) noexcept:
-        """A deadline that is already past deletes the key, and the merge rules repeat the writes that survive it."""
+        """Record the key's expiry if it is due. A deadline that is already past deletes the key, and the merge rules
+        repeat the writes that survive it."""
         if self.deadline <= now:
             self.created, self.complete_since, self.cleared, self.has_no_deadline = ABSENT, now, self.deadline, False
 
@@ -122,7 +124,8 @@ cdef class Lifetime:
     # ---- writes and values of other datacenters
 
     cdef bint is_too_late(self, int64_t clock, int64_t found_ms, int64_t now) noexcept:
-        """Whether a write is for a value that has expired here. `found_ms`: the past deadline of its key, or 0."""
+        """Return whether a write is for a value that has expired here. `found_ms`: the past deadline of its key, or
+        0."""
         if clock < self.deadline <= now or clock < self.cleared >= self.first_deadline:
             return True
         # After the latest change, that change decides. The write may have found the deadline of one that has lost.
@@ -159,7 +162,7 @@ cdef class Lifetime:
 
 
 cdef class Lifetimes:
-    """Those of the keys of one transaction. `before` gives what the window knows, which lacks this transaction."""
+    """Those of the keys of one transaction. `before` gives what the window knows, which is missing this transaction."""
 
     def __init__(self, before, kind_of):
         self.before, self.kind_of = before, kind_of

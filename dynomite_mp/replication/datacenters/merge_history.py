@@ -63,16 +63,16 @@ class MergeHistory:
         self.window.since, self._base, self._bases = since, self._positions.behind(since), {}
 
     def reset(self) -> None:
-        """The shard has a new origin."""
+        """Reset the history when the shard gets a new origin."""
         self._base = None
 
     def note_catch_up(self) -> None:
-        """The shard's positions now include the values of earlier entries."""
+        """Record that the shard's positions now include the values of earlier entries."""
         if self._base is not None:
             self._move_base(self.window.since)
 
     def _is_covered(self, place: int, seen: Seen) -> bool:
-        """Whether the window has all writes that this vector lacks."""
+        """Return whether the window has all writes that this vector is missing."""
         if place not in self._bases:
             self._bases[place] = self._positions.shared(place, self._base or {})
         return covers(seen, self._bases[place])
@@ -168,7 +168,7 @@ class MergeHistory:
         window, positions = self.window, self._positions
         is_covered, ranges = self._is_covered(place, seen), positions.ranges()
         if is_page and not covers(seen, positions.shared(place, positions.copied_at(window.since))):
-            is_covered = False  # the window has dropped values of an unfinished catch-up, which the source may lack
+            is_covered = False  # the window has dropped values of an unfinished catch-up, which the source may not have
             while not self._copy.log.index(window.since):
                 yield from self._copy.datastore.pause()
         if floor is None:

@@ -53,15 +53,16 @@ class Merger:
     @property
     def lifetimes(self) -> Lifetimes: ...
     def read_ahead(self, entry: Arrived, writes: Sequence[Write], per_pause: int) -> Job[None]:
-        """Comes before `merge`. After a long partition, reading a key's concurrent writes can take seconds. Without
-        pauses the supervisor would restart the io worker, and the next one would begin again."""
+        """Read concurrent writes in steps, before `merge`. After a long partition, reading a key's concurrent writes
+        can take seconds. Without pauses the supervisor would restart the io worker, and the next one would begin
+        again."""
     def merge_parts(self, entry: Arrived, whole: Write, parts: list[Write]) -> list[Write]:
-        """Like `merge`, for a write with several keys. `parts` are those of Datastore.by_key."""
+        """Merge a write with several keys, like `merge`. `parts` are those of Datastore.by_key."""
     def merge(self, entry: Arrived, write: Write) -> list[Write]:
-        """Returns the writes for this shard's log; none if a third datacenter's value had it already."""
+        """Return the writes for this shard's log; none if a third datacenter's value had it already."""
     def want(
         self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int = ..., has_expired: bool = ...
     ) -> int:
-        """Asks that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
+        """Ask that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
     def has_no_deadline(self, key: bytes, was_absent: bool) -> bool:
-        """Whether a key that the transaction has created should have expired."""
+        """Return whether a key that the transaction has created should have expired."""

@@ -81,8 +81,8 @@ cdef class Merger:
         return "" if write[KIND] == EXPECT else self.window.label(write)
 
     def merge_parts(self, Arrived entry not None, tuple whole not None, list parts not None):
-        """Of a write with several keys. A command that cannot be divided is repeated, so that it takes effect together
-        with the rest of its entry. The keys that it reads may differ here, so the sender's result follows."""
+        """Merge a write with several keys. A command that cannot be divided is repeated, so that it takes effect
+        together with the rest of its entry. The keys that it reads may differ here, so the sender's result follows."""
         cdef bint repeats = whole[KIND] == MODIFY and not entry.is_early
         for part in parts:
             repeats = repeats and not self.has_conflict(entry, part[KEYS][0])
@@ -95,7 +95,7 @@ cdef class Merger:
         return [whole]
 
     cdef bint has_conflict(self, Arrived entry, bytes key) except -1:
-        """Whether the key has a concurrent write, or a whole value that already includes the entry."""
+        """Return whether the key has a concurrent write, or a whole value that already includes the entry."""
         cdef KeyWindow window = self.window.keys.get(key)
         if window is None:
             return False
@@ -169,15 +169,15 @@ cdef class Merger:
         return 0
 
     cdef list dropped(self, Arrived entry, tuple write, int64_t passed):
-        """The reminder of a write whose value has expired here; None for any other write."""
+        """Return the reminder of a write whose value has expired here; None for any other write."""
         cdef Lifetime lifetime = self.lifetimes.of(write[KEYS][0], self.now_ms * 1000)
         if not lifetime.is_too_late(entry.clock, passed, self.now_ms * 1000):
             return None
         return [reminder_of(write, passed or lifetime.first_deadline // 1000)]
 
     cdef int recall(self, clock, tuple write, Concurrent found, bint is_expiry) except -1:
-        """The rules must know the key's last deadline, and for a CREATE the deletion before it. Both may be in the
-        same transaction."""
+        """Tell the merge rules the key's earlier state. The rules must know the key's last deadline, and for a CREATE
+        the deletion before it. Both may be in the same transaction."""
         kind, key = write[KIND], write[KEYS][0]
         if found.uses == 1 and key in self.dated:
             found.conflicts.outdate(*self.dated[key])
@@ -213,7 +213,7 @@ cdef class Merger:
 
 
 cdef Item rival_of(Concurrent found, str label):
-    """The latest of the concurrent writes that do not commute with one that has this label."""
+    """Return the latest of the concurrent writes that do not commute with one that has this label."""
     cdef Item rival = None, last
     for other, last in found.latest.items():
         if (not label or other != label) and (rival is None or is_later(last, rival.clock, rival.origin)):
@@ -222,8 +222,8 @@ cdef Item rival_of(Concurrent found, str label):
 
 
 cdef list logged_change(tuple write, list merged, passed, now_ms, bint is_in_window):
-    """A change of the expiry counts even if the key has expired here. Of one that has lost to a later change, the log
-    keeps only a deadline that has passed."""
+    """Return the writes to log for a change of the expiry. A change of the expiry counts even if the key has expired
+    here. Of one that has lost to a later change, the log keeps only a deadline that has passed."""
     if merged is not None and not merged:
         passed = passed or (write[DEADLINE] if write[DEADLINE] <= now_ms else 0)
         return [reminder_of((EXPECT, write[DATABASE], write[KEYS], b"", b"", 0), passed)] if passed else []

@@ -1,4 +1,4 @@
-"""The keys whose values lack a write that the shard's positions claim, until the whole value arrives.
+"""The keys whose values are missing a write that the shard's positions claim, until the whole value arrives.
 
 A shard skips a write that it cannot repeat, such as RENAME, and asks for its result. That request is in the log, but
 the positions are in the datastore's record, which can outlive the log. So the record lists these keys too. A leader
@@ -37,7 +37,7 @@ class MissingValues:
                 self._size_bytes -= ROW_BYTES + len(key)
 
     def note(self, entry: Entry) -> None:
-        """Requests are in an entry's last operation, which has no origin."""
+        """Update the missing keys from an entry. Requests are in an entry's last operation, which has no origin."""
         if not (self.keys or (entry.operations and not entry.operations[-1][ORIGIN])):
             return
         for _, _, _, _, writes, source in entry.operations:

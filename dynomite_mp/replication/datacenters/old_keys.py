@@ -2,7 +2,7 @@
 
     no other datacenter has followed the shard's log       the keys stay, and are added to the others
     one has, and it has all writes of that log             a full sync replaces the keys
-    one has, and the keys may have writes that it lacks    an operator decides
+    one has, and it may be missing writes of the keys      an operator decides
 
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """

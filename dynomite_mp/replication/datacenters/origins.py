@@ -59,7 +59,7 @@ class Sync(IntEnum):
     """What the pages from a leader of release 0.3.0 do to this one's keys."""
 
     COMPLETE = 0
-    REPLACES = 1  # the sender's log no longer had all entries that this shard lacked
+    REPLACES = 1  # the sender's log no longer had all entries that this shard was missing
     ADDS = 2  # both had keys when they first met; existing keys are kept
     FILLS = 3  # this shard was empty, and serves no client until it has the keys
 
@@ -88,7 +88,7 @@ HAS_RANGES, WRITTEN = slot(Slot.RANGE), slot(Slot.WRITTEN)
 
 
 def is_base(number: int) -> bool:
-    """Whether it is the number of an origin that stands for keys from before a log: their time in seconds."""
+    """Return whether it is the number of an origin that stands for keys from before a log: their time in seconds."""
     return BASE_LEAST <= number < 1 << SEQ_BITS
 
 
@@ -97,7 +97,7 @@ def place_of(origin: int) -> int:
 
 
 def remote_origins(origins: Mapping[int, int]) -> dict[int, int]:
-    """The positions in the logs of other datacenters."""
+    """Return the positions in the logs of other datacenters."""
     return {origin: number for origin, number in origins.items() if RESET < origin < HOME and not origin % 2}
 
 
@@ -106,24 +106,24 @@ def sync_of(origins: Mapping[int, int], origin: int) -> Sync:
 
 
 def sync_number(number: int, sync: Sync) -> int:
-    """The value of `origin + 1`. It rises with every page."""
+    """Return the value of `origin + 1`. It rises with every page."""
     return number * len(Sync) + sync
 
 
 def seq_of(log: EntryLog, number: int) -> int:
-    """The last entry of the log whose number is not higher."""
+    """Return the last entry of the log whose number is not higher."""
     later = (first - 1 for term, first in log.terms if term > number >> SEQ_BITS)
     return min(number % (1 << SEQ_BITS), next(later, log.last))
 
 
 def is_earlier_shard(name: str, other: str) -> bool:
-    """Whether the first name is that of a shard of an earlier generation."""
+    """Return whether the first name is that of a shard of an earlier generation."""
     one, two = SHARD_NAME.fullmatch(name), SHARD_NAME.fullmatch(other)
     return one is not None and two is not None and int(one[1] or 0) < int(two[1] or 0)
 
 
 def overlaps(one: Shard, *others: Shard) -> bool:
-    """Whether some token is in all of them."""
+    """Return whether some token is in all of them."""
     ranges = list(one.ranges)
     for other in others:
         pairs = ((max(first, start), min(last, end)) for first, last in ranges for start, end in other.ranges)

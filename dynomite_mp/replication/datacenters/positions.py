@@ -7,7 +7,7 @@ position of the whole shard is the lowest of those.
 A shard takes a new origin when it may have lost entries that were sent, so that no number is used twice. Its former
 origin is then a log like any other, and the shard catches up with it from the other datacenters.
 
-Invariant: a vector never claims a write that the datastore lacks, unless a merge has dropped that write.
+Invariant: a vector never claims a write that the datastore is missing, unless a merge has dropped that write.
 """
 
 from bisect import bisect_left
@@ -99,7 +99,7 @@ class Positions:
         return {origin_of(self.place, self._env.host.nonce(), {}): max(self._env.wall_ms() // 1000, BASE_LEAST)}
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
-        """If another datacenter has writes of entries that this log lacks, return the last entry that both have."""
+        """Return the last shared entry, if another datacenter has writes of entries that this log is missing."""
         origin = self.origin
         merged = theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0)
         paged, clock = theirs.get(slot(Slot.PAGE, origin, 1), 0), theirs.get(slot(Slot.PAGE, origin), 0)
@@ -109,7 +109,7 @@ class Positions:
         return next((fork for fork in forks if fork is not None), None)
 
     def has_lost_origin(self, theirs: Mapping[int, int]) -> bool:
-        """Whether another datacenter has entries of an origin of this shard that the shard does not know."""
+        """Return whether another datacenter has entries of an origin of this shard that the shard does not know."""
         own = {one for one, last in remote_origins(theirs).items() if last and place_of(one) == self.place}
         return bool(own - {self.origin, *self._copy.origins})
 
@@ -178,7 +178,8 @@ class Positions:
         return self._with_own(seen, self._copy.log.number_of(seq))
 
     def copied_at(self, seq: int) -> Seen:
-        """Return the writes that copied values may have had behind that entry, and that the positions still lack."""
+        """Return the writes that copied values may have had behind that entry, and that the positions are still
+        missing."""
         return self._unclaimed(self._seen_at(seq)) if slot(Slot.COPIED) in self._copy.origins else {}
 
     def _unclaimed(self, seen: Seen) -> Seen:
@@ -203,7 +204,7 @@ class Positions:
         return self._first if self._first & SEQ_MASK > self.start else 0
 
     def _written(self, following: Seen, seq: int) -> int:
-        """`following` is Entry.seen of the next entry."""
+        """Return the number of the last entry with writes up to `seq`. `following` is Entry.seen of the next entry."""
         number = self._copy.log.number_of(seq)
         return min(number, following.get(WRITTEN, number))
 
@@ -247,7 +248,7 @@ class Positions:
         return self.shared(place, joined(seen, copied))
 
     def may_have_copied(self, origin: int, number: int) -> bool:
-        """Whether a value may already have that entry's writes, and the shard has lost the marks that say so."""
+        """Return whether a value may already have that entry's writes, and the shard has lost the marks that say so."""
         origins = self._copy.origins
         is_contained = number <= origins.get(slot(Slot.COPIED, origin), 0)
         return is_contained and self._copy.log.known_after >= origins[slot(Slot.COPIED)]

@@ -63,12 +63,12 @@ class Round:
         self.passes, self.is_full, self.cursor, self.fetch = deque(passes), is_full, 0, None
 
     def replaces(self, origin: int, number: int) -> bool:
-        """Whether that entry must not be merged meanwhile. It could create a key behind the scan of the shard's keys,
-        and the source no longer knows whether a later write has deleted that key."""
+        """Return whether that entry must not be merged meanwhile. It could create a key behind the scan of the shard's
+        keys, and the source no longer knows whether a later write has deleted that key."""
         return self.is_full and self.mode is not Mode.ADDS and number <= self.unnamed.get(origin, 0)
 
     def check_timeout(self, now_ms: float, silence_ms: int) -> None:
-        """A page that is lost is asked for again. The timeout doubles, because a large value may be on its way."""
+        """Request a lost page again. The timeout doubles, because a large value may be on its way."""
         timeout_ms = PATIENCE_SILENCES * silence_ms * 2**self.failures
         if self.index not in self.arrived and now_ms > self.moved_ms + timeout_ms:
             self.failures += self.fetch is not None
@@ -133,7 +133,8 @@ def new_round(
 
 
 def has_expired_keys(source: RemoteStatus, stored: Mapping[int, int], own: int) -> bool:
-    """Whether the source may have keys that have expired early here. It must first have the entries that wrote them."""
+    """Return whether the source may have keys that have expired early here. It must first have the entries that wrote
+    them."""
     compared = stored.get(slot(Slot.EXPIRED, place_of(source.origin)), 0)
     return compared < stored.get(slot(Slot.EXPIRED), 0) <= source.origins.get(own, 0)
 
@@ -148,6 +149,6 @@ def notices_of(source: RemoteStatus, stored: Mapping[int, int]) -> dict[int, int
 
 
 def has_notice(source: RemoteStatus, stored: Mapping[int, int]) -> bool:
-    """Whether the shard must look at the source's changed keys, although it lacks no write."""
+    """Return whether the shard must look at the source's changed keys, although no write is missing."""
     merged = stored.get(source.origin, 0)
     return any(stored.get(name, 0) < number <= merged for name, number in notices_of(source, stored).items())

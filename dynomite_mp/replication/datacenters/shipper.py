@@ -159,7 +159,8 @@ class Shipper:
             self._send_due()
 
     def _send_due(self) -> None:
-        """Sending a full window again would delay a slow receiver's heartbeats, and cause the next timeout."""
+        """Resend the requests that are due. Sending a full window again would delay a slow receiver's heartbeats, and
+        cause the next timeout."""
         stream = self._stream
         if stream is not None and stream.is_due and len(stream) > 1 and self._room_bytes > IN_FLIGHT_BYTES_FIRST:
             self._room_bytes = IN_FLIGHT_BYTES_FIRST
@@ -171,7 +172,7 @@ class Shipper:
     # ---- entries
 
     def ship(self, origin: int, current: Sequence[int]) -> None:
-        """Sends the next few entries. `current` are the origins of the other datacenters' logs."""
+        """Send the next few entries. `current` are the origins of the other datacenters' logs."""
         copy = self._copy
         if self.status is None:
             return
@@ -249,7 +250,6 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
 def sent_value(
     key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime
 ) -> Write:
-    """Without writes it is an offer.
-    `needed_at`: the place that lacks the key. Only that one takes the value even if it has written the key meanwhile.
-    `contains`: see KeyWindow."""
+    """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
+    the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow."""
     return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0

@@ -26,16 +26,16 @@ class KeyWindow:
     @property
     def marks(self) -> Marks | None: ...
     def unseen(self, origin: int, seen: Seen) -> list[Item]:
-        """The writes that a whole value lacks, with those that had no effect here."""
+        """Return the writes that a whole value is missing, with those that had no effect here."""
     def has_later_value(self, origin: int, seen: Seen, clock: int) -> bool:
-        """Whether this shard has sent or taken a whole value that is concurrent with that entry, and later."""
+        """Return whether this shard has sent or taken a whole value that is concurrent with that entry, and later."""
     def unseen_value(self, seen: Seen) -> int:
-        """The clock of the last whole value if that vector does not have it, and otherwise 0."""
+        """Return the clock of the last whole value if that vector does not have it, and otherwise 0."""
     def has_sent_value(self, own: int) -> bool: ...
     def unseen_requests(self, own: int, seen: int) -> list[tuple[int, bool, int]]:
         """Return that origin's requests for the whole value behind that number; see arrivals.wanted."""
     def awaits_value(self, seen: int) -> bool:
-        """Whether this shard needs the whole value, and has asked for it behind its entry with that number."""
+        """Return whether this shard needs the whole value, and has asked for it behind its entry with that number."""
 
 @final
 class Window:
@@ -58,7 +58,7 @@ class Window:
         """Of the commands in memory, and an allowance for each key."""
     def lifetime_of(self, key: bytes) -> Lifetime | None: ...
     def note(self, own: int, entry: Entry) -> None:
-        """`own` is the shard's origin."""
+        """Add an entry's writes to the window. `own` is the shard's origin."""
     def flush(self) -> None: ...
     def load(self, key: bytes, most_bytes: int) -> int:
         """Read the key's latest writes from the disk, unless they are in memory. Return their number."""

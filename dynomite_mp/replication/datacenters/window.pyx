@@ -92,8 +92,9 @@ cdef class KeyWindow:
         return self.all[self.start:]
 
     cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new):
-        """The caller reads what it lacks. A write that the origin has seen is older than its entry, so counting it as
-        concurrent costs at most a whole value. That is used to keep the work for a hot key linear."""
+        """Return the writes that are concurrent with an origin's entry. The caller reads those that are still unread. A
+        write that the origin has seen is older than its entry, so counting it as concurrent costs at most a whole
+        value. That is used to keep the work for a hot key linear."""
         cdef dict wanted = None if label and len(self.labels) <= (label in self.labels) else seen
         cdef Concurrent found = self.by_origin.get(origin)
         if found is None or (
@@ -104,7 +105,7 @@ cdef class KeyWindow:
         return found
 
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1:
-        """Tells the merge rules of at most so many writes. Returns their number."""
+        """Tell the merge rules of at most so many writes. Return their number."""
         cdef Py_ssize_t first = found.read
         cdef Item item, last
         while found.read < len(self.all) and found.read - first < most:
@@ -127,7 +128,7 @@ cdef class KeyWindow:
         return found.read - first
 
     cdef bint has_unseen(self, int64_t origin, dict seen) except -1:
-        """Whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""
+        """Return whether one of its last few writes is concurrent with an entry. Only statistics rely on it."""
         cdef Item item
         cdef Py_ssize_t at
         for at in range(len(self.all) - 1, max(self.start, len(self.all) - LAST_FEW) - 1, -1):
@@ -327,7 +328,7 @@ cdef class Window:
     # ---- one write
 
     cdef divided(self, writes):
-        """Writes of at most one key each."""
+        """Split the writes into writes of at most one key each."""
         cdef tuple write
         for write in writes:
             if len(write[KEYS]) > 1:
@@ -345,7 +346,7 @@ cdef class Window:
         return window
 
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
-        """Returns None if the key is not in the window."""
+        """Add a merged write to its key's window. Return None if the key is not in the window."""
         cdef KeyWindow window
         kind = item.write[KIND]
         if is_value and self.has_third and kind != REPLAY:
@@ -414,11 +415,12 @@ cdef Py_ssize_t size_of(Item item) except -1:
 
 
 cdef void note_value(KeyWindow window, Item value) noexcept:
-    """The answer to an earlier request may lose to this value, so that request no longer counts."""
+    """Record the key's latest whole value. The answer to an earlier request may lose to this value, so that request no
+    longer counts."""
     window.value, window.wanted, window.was_needed = value, 0, False
 
 
 cdef tuple marked(tuple write, absent):
-    """Tells the merge rules that the write's entry found no key."""
+    """Tell the merge rules that the write's entry found no key."""
     is_new = write[KIND] == MODIFY and not write[DEADLINE] and len(write[KEYS]) == 1 and write[KEYS][0] in absent
     return (write[KIND], write[DATABASE], write[KEYS], write[COMMAND], write[EXPECTED], NEW_KEY) if is_new else write

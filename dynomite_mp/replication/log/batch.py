@@ -78,7 +78,7 @@ class Batch:
                 self.journal.add(ALL_KEYS)
 
     def end_request(self, asked: Asked) -> None:
-        """The works since the last call are this request's."""
+        """Assign the works since the last call to this request."""
         self.asked.append(asked)
         self.ends.append(len(self.works))
 
@@ -91,13 +91,14 @@ class Batch:
         return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
 
     def meets(self, overwrites: Sequence[Write], origin: int) -> bool:
-        """Whether another origin's request may write one of those keys."""
+        """Return whether another origin's request may write one of those keys."""
         if len(self.origins) <= (origin in self.origins):
             return False
         return self.journal.has(ALL_KEYS) or bool(self.journal.among(as_writes(overwrites).keys_of(OVERWRITE)))
 
     def admits(self, work: Work) -> bool:
-        """A connection speaks one protocol version at a time, and a watch must see the writes before it."""
+        """Return whether the work can join this batch. A connection speaks one protocol version at a time, and a watch
+        must see the writes before it."""
         if work.protocol and self.protocol and work.protocol != self.protocol:
             return False
         if work.watched and (self.journal.has(ALL_KEYS) or self.journal.among(work.watched)):

@@ -95,7 +95,7 @@ class Batches:
         self._counts_by_node_clock = copy.datastore.counts_by_node_clock
 
     def forget_old(self) -> None:
-        """To be called about once a second, between two batches."""
+        """Drop outdated state. Call this about once a second, between two batches."""
         self._stored.forget_unused()
         self._slow.clear()
         self._overwrites.forget_old(self._env.wall_us())
@@ -126,8 +126,8 @@ class Batches:
         return [one.number for one in requests if one.kind < BLIND and self._slow.may_hang(origin, one)]
 
     def checkpoint(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
-        """An entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are reserved
-        names, which the entry lists among its keys."""
+        """Build an entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are
+        reserved names, which the entry lists among its keys."""
         copy = self._copy
         batch = Batch(self._env.wall_us())
         keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
@@ -280,7 +280,7 @@ class Batches:
         return missed.read_some(self._later.recent)
 
     def _is_recent(self, origin: int, blind: Request) -> bool:
-        """Whether the memory has all that it must be compared with."""
+        """Return whether the memory has all that it must be compared with."""
         acknowledged, needs_log = _acknowledgement(origin, blind), blind.number <= self._needs_log.get(origin, 0)
         return not needs_log and self._overwrites.covers(acknowledged) and self._later.covers(acknowledged)
 
@@ -297,7 +297,7 @@ class Batches:
         self.waiting += sorted([self.waiting.popleft() for _ in range(len(self.waiting))], key=goes_last)
 
     def _is_elsewhere(self, command: bytes | Sequence[bytes]) -> bool:
-        """A coordinator joins no command that has a home to others."""
+        """Return whether the command's home is remote. A coordinator joins no command with a home to others."""
         if self._exchange is None or not isinstance(command, bytes):
             return False
         return self._exchange.homes.is_elsewhere(command, self._copy.origins)
@@ -315,7 +315,7 @@ class Batches:
             batch.overwrites.append((origin, batch.started_us, False, overwritten))
 
     def _isolated_clock(self, batch: Batch) -> int:
-        """Clocks rise within a log, also if another datacenter's clock is ahead."""
+        """Return an isolated entry's clock. Clocks rise within a log, even if another datacenter's is ahead."""
         return max(batch.started_us, self._last_clock + RANKS)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
@@ -384,7 +384,7 @@ class Batches:
         return batch
 
     def _copy_page(self) -> Job[Batch]:
-        """An entry with the next page of a catch-up from another datacenter."""
+        """Build an entry with the next page of a catch-up from another datacenter."""
         assert self._exchange is not None
         batch = Batch(self._env.wall_us())
         if found := (yield from self._exchange.merge_page(self._executor)):

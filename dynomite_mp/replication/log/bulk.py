@@ -112,7 +112,7 @@ class Bulk:
         self, member: str, messages: Sequence[tuple[str, Message]], now_ms: float
     ) -> Iterator[tuple[str, Message]]:
         """Queue the large replies, and yield the rest. A large reply names only the leader as in sync, because a
-        follower may lack the writes whose replies overtake it."""
+        follower may be missing the writes whose replies overtake it."""
         for shard, message in messages:
             channel = shard, LARGE_REPLIES
             if type(message) is Replies:

@@ -96,7 +96,7 @@ class Coordinator:
         return not (self._stream.sent or self._stream.unsent or self.outbox.earlier)
 
     def can_send(self) -> bool:
-        """Whether the first request that waits may go now."""
+        """Return whether the first request that waits may go now."""
         if not self._stream.unsent or self._status is None or (self.outbox.earlier and any(self.outbox.earlier)):
             return False
         if self.forwarding is not None and self._is_held():
@@ -105,7 +105,7 @@ class Coordinator:
         return not (barrier and self._outboxes.tokens and self._outboxes.has_earlier(barrier, self.outbox))
 
     def _is_held(self) -> bool:
-        """Whether requests wait, because the shard is about to fail over or is failing back."""
+        """Return whether requests wait, because the shard is about to fail over or is failing back."""
         if self.forwarding is None or self._status is None:
             return False
         return self.forwarding.has_failed_over or (len(self.shard.members) == 1 and not self._status.can_lead)
@@ -113,7 +113,7 @@ class Coordinator:
     # ---- requests
 
     def submit(self, asker: Any, command: bytes, token: int, is_write: bool, level: int, protocol: int) -> None:
-        """`token`: that of its key, or -1 if it has several."""
+        """Submit one command. `token`: that of its key, or -1 if it has several."""
         if level == AT_ANY and token >= 0 and not is_write and self.outbox.answer(asker, command, token, protocol):
             return
         commands = Strings()
@@ -121,7 +121,8 @@ class Coordinator:
         self.submit_all([asker], commands, is_write, level, protocol)
 
     def submit_all(self, askers: list[Any], commands: Strings, is_write: bool, level: int, protocol: int) -> None:
-        """Each command has its token as its number. Similar requests of one turn are sent as one."""
+        """Submit several commands. Each command has its token as its number. Similar requests of one turn are sent as
+        one."""
         if is_write and self.forwarding is not None and self.forwarding.takes_any(commands, level):
             for at in range(len(askers)):
                 if not self.forwarding.take_write(askers[at], commands.string(at), level, protocol):
@@ -130,7 +131,7 @@ class Coordinator:
             self._queue(askers, commands, WRITE if is_write else READ, level, protocol)
 
     def _queue(self, askers: list[Any], commands: Strings, kind: int, level: int, protocol: int) -> None:
-        """After a write that is not blind, no later one is."""
+        """Queue commands for the leader. After a write that is not blind, no later one is."""
         start = joined_end = self._take_blind(askers, commands) if kind == WRITE and level == AT_ANY else 0
         while start < len(askers):
             if start >= joined_end and self._status is not None:
@@ -152,7 +153,7 @@ class Coordinator:
             start = end
 
     def take_overwrites(self, askers: list[Any], commands: Strings) -> int:
-        """Of writes at DC_ONE, puts the first ones into the outbox while they are blind. Returns their number."""
+        """Put the leading blind writes of these DC_ONE writes into the outbox, and return their number."""
         if self.forwarding is not None and self.forwarding.takes_any(commands, AT_ANY):
             return 0
         return self._take_blind(askers, commands)
@@ -174,7 +175,7 @@ class Coordinator:
         return self.outbox.take(askers, commands.part(0, count), self._since)
 
     def flush(self) -> None:
-        """Sends what has come in this turn."""
+        """Send the requests of this turn."""
         stream, outbox = self._stream, self.outbox
         if self.forwarding is not None and self.forwarding.has_failed_over and self._status is not None:
             for pending in self.forwarding.fail_back():
@@ -223,7 +224,8 @@ class Coordinator:
         unsent.extendleft(reversed(waiting))
 
     def _withdraw_sent(self) -> None:
-        """Later requests are about to fail over, so these must not be sent again behind them. Reads fail over too."""
+        """Withdraw the sent requests. Later requests are about to fail over, so these must not be sent again behind
+        them. Reads fail over too."""
         stream, self._open = self._stream, None
         for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
             self._give_up(pending)
@@ -273,7 +275,7 @@ class Coordinator:
     # ---- the leader
 
     def _awaits_keys(self, member: str, status: Status) -> bool:
-        """Whether it leads, and another datacenter must serve in its place."""
+        """Return whether it leads, and another datacenter must serve in its place."""
         if status.remote:
             return not known(RemoteStatus, status.remote).serves
         if status.contents != Contents.LOST or status.role is not Role.ISOLATED_LEADER:
@@ -292,7 +294,7 @@ class Coordinator:
         if unmerged is None or not unmerged.unmerged:
             self._unmerged_at = ""
         elif leader != self._unmerged_at:
-            leader = ""  # until that replica has handed over, the leader lacks writes of this node's clients
+            leader = ""  # until that replica has handed over, the leader is missing writes of this node's clients
         log_id = self._status.log_id if self._status else None
         self._status = status = taking.get(leader)
         if status is None:
@@ -364,7 +366,7 @@ class Coordinator:
         self._reply_all(pending, self._commands.error(error))
 
     def close(self) -> None:
-        """Ends every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
+        """End every request. Overwrites that no leader has confirmed stay in the outbox, for the next start."""
         self._stream.set_leader("", 0)
         if self.forwarding is not None:
             self.forwarding.close()

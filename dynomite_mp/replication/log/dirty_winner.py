@@ -19,7 +19,7 @@ from dynomite_mp.replication.log.shards import Shard
 
 
 def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
-    """Return the replica that has values which this one lacks, and can catch up from its log; or nothing."""
+    """Return the replica that has values which this one is missing, and can catch up from its log; or nothing."""
     if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
         return ""
     least = START if has_wrong_clock or copy.contents is Contents.MIXED else copy.position
@@ -49,7 +49,7 @@ class InterimLeader(Leader):
         return ()
 
     def is_done(self, statuses: Mapping[str, Status]) -> bool:
-        """Whether its successor has the whole log, or cannot get it."""
+        """Return whether its successor has the whole log, or cannot get it."""
         status = self._source.servable(statuses).get(self._successor)
         return status is None or not _can_catch_up(self._copy, status)
 
@@ -60,7 +60,8 @@ class InterimLeader(Leader):
         pass
 
     def next_job(self) -> Job[None] | None:
-        """Only the successor may reload keys. Any other replica would then look as whole as that one."""
+        """Return a job that answers the successor's fetch. Only the successor may reload keys. Any other replica would
+        then look as whole as that one."""
         self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
         return self._source.next_job()
 
@@ -88,8 +89,8 @@ def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int)
 
 
 def _misses_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
-    """The record has not kept which keys are dirty. A key must still exist if its last write has set a later deadline
-    or removed one. Any other write may have deleted it."""
+    """Return whether a renewed key is missing. The record has not kept which keys are dirty. A key must still exist if
+    its last write has set a later deadline or removed one. Any other write may have deleted it."""
     if copy.datastore.evicts:
         return False
     renewed: set[bytes] = set()

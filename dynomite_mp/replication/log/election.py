@@ -36,7 +36,7 @@ class Verdict(IntEnum):
 def verdict(
     shard: Shard, candidate: str, voters: Mapping[str, Status], decision: Decision, preferred: Sequence[str] = ()
 ) -> Verdict:
-    """`voters` includes the candidate. `preferred`: see Limits."""
+    """Decide whether the candidate can win. `voters` includes the candidate. `preferred`: see Limits."""
     own = voters[candidate]
     if not own.can_lead:
         return Verdict.NO
@@ -63,7 +63,7 @@ def awaited(shard: Shard, voters: Mapping[str, Status], decision: Decision) -> l
 
 
 def may_repeat_epoch(shard: Shard, voters: Mapping[str, Status]) -> bool:
-    """Whether a majority may have forgotten an epoch. An outbox at another node can still name its entries."""
+    """Return whether a majority may have forgotten an epoch. An outbox at another node can still name its entries."""
     return sum(one.acknowledged is not None for one in voters.values()) <= len(shard.members) - shard.majority
 
 
@@ -85,7 +85,7 @@ def fencing_epoch(shard: Shard, candidate: str, highest: int, nonce: int) -> int
 
 
 def may_join(shard: Shard, member: str, heard: Mapping[str, Status], decision: Decision) -> bool:
-    """Whether a replica that is not a member has heard enough of the others to become one.
+    """Return whether a replica that is not a member has heard enough of the others to become one.
 
     On a new disk it may have voted before, and any majority that it was part of has one of these others. If it was
     declared lost, they must have ended that decision.
@@ -121,7 +121,8 @@ def is_new(status: Status) -> bool:
 
 
 def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
-    """Whether its log has every committed entry, but neither its keys nor another voter's are fit to be served."""
+    """Return whether its log has every committed entry, but neither its keys nor another voter's are fit to be
+    served."""
     is_needed = not any(_has_all(shard, one, voters) for one in voters.values())
     return own.can_lead and own.contents == Contents.MIXED and is_needed and _covers_commits(shard, own, voters)
 
@@ -154,15 +155,15 @@ def newer(own: Status, voters: Mapping[str, Status]) -> list[str]:
 
 
 def _holding(status: Status) -> tuple[object, ...]:
-    """A replica with dirty keys ranks by its other keys, and above keys of unknown age."""
+    """Rank a replica by its data. A replica with dirty keys ranks by its other keys, and above keys of unknown age."""
     verified = START if status.remains else max(status.position, status.reach)
     has_keys = status.remains, status.contents == Contents.UNKNOWN
     return verified, status.position, status.reach, has_keys, status.unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
-    """Among replicas that may lead, the highest stands first. It is the fittest one that leaves the least to merge and
-    to reload."""
+    """Return a replica's rank as a candidate. Among replicas that may lead, the highest stands first. It is the fittest
+    one that leaves the least to merge and to reload."""
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = status.handicap < Handicap.EXPIRED_EARLY, not status.may_have_evicted, -status.handicap

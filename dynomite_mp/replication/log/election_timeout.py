@@ -54,7 +54,7 @@ class ElectionClock:
         self.epochs = 0  # since the last working leader
 
     def advance(self, heard_ms: float) -> None:
-        """`heard_ms`: when the voter that has been silent for longest was last heard."""
+        """Advance the election clock. `heard_ms`: when the least recently heard voter was last heard."""
         if (passed_ms := heard_ms - self._heard_ms) > 0:
             was_silent = passed_ms > SILENT_HEARTBEATS * self._heartbeat_ms
             self.now_ms += COUNTED_HEARTBEATS * self._heartbeat_ms if was_silent else passed_ms

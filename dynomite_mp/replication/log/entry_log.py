@@ -76,7 +76,8 @@ def rows_about(key: bytes, database: int) -> tuple[bytes, ...]:
 
 
 def may_write_any_key(entry: Entry) -> bool:
-    """A flush names no key, and neither does a script whose effect is unknown."""
+    """Return whether an entry may write keys that it does not name. A flush names no key, and neither does a script
+    whose effect is unknown."""
     for _, _, _, _, writes, _ in entry.operations:
         if writes.has_keyless if type(writes) is Writes else not all(map(KEYS_OF, writes)):
             return True
@@ -123,7 +124,8 @@ class ChangeTable(RebasedChanges):
         self._datastore = datastore
 
     def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
-        """A merged write may be older than the value that it changes, so it never lowers the key's timestamp."""
+        """Return the rows of the keys that these entries change. A merged write may be older than the value that it
+        changes, so it never lowers the key's timestamp."""
         steps = [step for entry in page for step in self._steps(entry)]
         stored = self.get({key for _, one, keys in steps if one is None or _is_merged(one) for key in keys})
         rows: dict[bytes, Change] = {}
@@ -231,7 +233,8 @@ class EntryLog:
         return self.terms[-TERMS_KEPT:] + ([] if self.term == own else [(own, self.last + 1)])
 
     def position_at(self, seq: int) -> Position:
-        """Of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do not count."""
+        """Return the position of the last entry up to `seq` that an elected leader made. Entries of isolated leaders do
+        not count."""
         for term, first in reversed(self.terms):
             if first <= seq:
                 if role_of(term) is Role.LEADER:
@@ -244,12 +247,12 @@ class EntryLog:
         return self.position_at(seq)[EPOCH] << SEQ_BITS | seq
 
     def common(self, terms: Sequence[tuple[int, int]], last: int) -> int:
-        """The last entry that this log shares with another."""
+        """Return the last entry that this log shares with another."""
         theirs, ours = _ends(terms, last), _ends(self.terms, self.last)
         return next((min(end, theirs[term]) for term, end in reversed(ours.items()) if term in theirs), 0)
 
     def check_room(self) -> None:
-        """Raises OSError unless the entries of another transaction can be appended."""
+        """Raise OSError unless the entries of another transaction can be appended."""
         self._records.append(())
 
     def append(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> None:
@@ -265,11 +268,13 @@ class EntryLog:
         self.terms, self.last = terms, self._records.last
 
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
-        """Packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves `first`."""
+        """Return packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves
+        `first`."""
         return self._records.read(seq, size_bytes) if self.first <= seq <= self.last else []
 
     def pages(self, after: int) -> Iterator[list[Entry]]:
-        """The entries behind `after` that the log still has, a few at a time. Damage leaves a gap between two pages."""
+        """Return the entries behind `after` that the log still has, a few at a time. Damage leaves a gap between two
+        pages."""
         while (seq := max(after + 1, self.first)) <= self.last:
             if page := [entry_of(one) for one in self.read(seq)]:
                 after = page[-1].seq
@@ -289,7 +294,7 @@ class EntryLog:
         self._save(self.terms)
 
     def reset(self, terms: Sequence[tuple[int, int]], last: int) -> None:
-        """Drops all entries and continues behind `last`."""
+        """Drop all entries and continue behind `last`."""
         self.changes.reset(0)
         self._drop_entries(terms, last)
 
@@ -359,14 +364,15 @@ class EntryLog:
         return changes.span.through >= until
 
     def index_recent(self, most_bytes: int) -> bool:
-        """Like `index` for the whole log. If more than `most_bytes` are left to read, the older entries are removed."""
+        """Index the whole log, like `index`. If more than `most_bytes` are left to read, the older entries are
+        removed."""
         through = self.changes.span.through
         if self.first <= self.last and through + 1 < (first := self._records.first_within(most_bytes)):
             self._records.trim(first, 0, UNLIMITED)
         return self.index(self.last)
 
     def _with_marks(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
-        """Only with several datacenters do entries have clocks."""
+        """Add the keys' marks to the rows. Only with several datacenters do entries have clocks."""
         keys = marked_keys(page).union(rows)
         stored = self.changes.get(keys)
         marks = {key: Marks.unpacked(stored[key].marks if key in stored else b"") for key in keys}
@@ -396,7 +402,8 @@ class EntryLog:
 
 
 def _is_merged(operation: Operation) -> bool:
-    """Any blind overwrite may be late. One that has followed a RENAME has no REPLAY to show that."""
+    """Return whether an operation counts as merged. Any blind overwrite may be late. One that has followed a RENAME has
+    no REPLAY to show that."""
     if operation[SOURCE] > AT_ONE or operation[REPLY] == BLIND_REPLY:
         return True
     return REPLAY in [write[KIND] for write in operation[WRITES]]

@@ -54,7 +54,8 @@ class Environment:
         """A status has changed in a way that others act on, so a heartbeat is sent at once."""
 
     def send_touch(self, members: Iterable[str], shard: str, keys: Sequence[bytes]) -> None:
-        """Each replica evicts separately, so it must know of the keys that another one has read."""
+        """Tell replicas which keys were read. Each replica evicts separately, so it must know of the keys that another
+        one has read."""
         for member in members if keys else ():
             self.send(member, shard, Touch(keys))
 
@@ -79,13 +80,15 @@ class Environment:
         self._offset_us = offset_us
 
     def note_large(self, size_bytes: int) -> None:
-        """A process sends no heartbeat while it copies a value. So before a large one, it tells the other nodes how
-        long to wait. A process that ends meanwhile is still noticed at once, by its connections."""
+        """Announce a pause before a large value is copied. A process sends no heartbeat while it copies a value. So
+        before a large one, it tells the other nodes how long to wait. A process that ends meanwhile is still noticed at
+        once, by its connections."""
         if size_bytes > LARGE_BYTES:
             self.announce_silence(size_bytes / COPIED_BYTES_PER_MS)
 
     def note_many(self, commands: int) -> None:
-        """The same before many commands. Otherwise one large transaction would depose each leader that gets it."""
+        """Announce a pause before many commands are handled. Otherwise one large transaction would depose each leader
+        that gets it."""
         if commands > MANY_COMMANDS:
             self.announce_silence(commands / COMMANDS_PER_MS)
 

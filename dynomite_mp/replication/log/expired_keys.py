@@ -38,5 +38,6 @@ def suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision, 
 
 
 def _may_catch_up(status: Status) -> bool:
-    """A replica knows its contents only once its datastore is open. One that needs a sync may have outdated values."""
+    """Return whether a replica may be able to catch up from the log. A replica knows its contents only once its
+    datastore is open. One that needs a sync may have outdated values."""
     return (status.contents < Contents.LOST or not status.is_open) and not (status.sync or status.has_prior_keys)

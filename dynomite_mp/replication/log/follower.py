@@ -123,7 +123,8 @@ class Follower:
     # ---- the datastore
 
     def next_job(self) -> Job[None] | None:
-        """Between two jobs the copy is consistent, so this is also where the follower acknowledges."""
+        """Return the follower's next job. Between two jobs the copy is consistent, so this is also where the follower
+        acknowledges."""
         copy = self._copy
         if not self.is_matched:
             return self._match(self._log_info) if self._log_info is not None else None
@@ -284,12 +285,14 @@ class Follower:
         self._resume()
 
     def _renew_origin(self) -> None:
-        """The sequence numbers of the entries that it has handed over are about to be used again."""
+        """Choose a new origin for unmerged entries. The sequence numbers of the entries that it has handed over are
+        about to be used again."""
         if self._has_handed_over and self._copy.ballot.unmerged_from:
             self._copy.promise(unmerged_origin=self._env.host.nonce())
 
     def _lower_unmerged(self, last: int) -> None:
-        """The leader has those writes now, but it can still be replaced before it commits them."""
+        """Mark the entries after `last` as unmerged. The leader has those writes now, but it can still be replaced
+        before it commits them."""
         if self._copy.ballot.unmerged_from > last + 1:
             self._copy.promise(unmerged_from=last + 1)
 
@@ -299,7 +302,7 @@ class Follower:
             self._env.has_update = True
 
     def _begin_sync(self, log_info: LogInfo, passes: Sequence[Pass]) -> Job[None]:
-        """The replica keeps its keys, and loses only its position."""
+        """Begin a sync. The replica keeps its keys, and loses only its position."""
         copy, is_full = self._copy, passes[0].which is Keys.ALL
         log.warning("shard %s: %s begins", self._name, "a full sync" if is_full else "a sync of the changed keys")
         self._env.host.count("log_full_syncs", is_full)
@@ -344,8 +347,9 @@ class Follower:
         self._env.applied_us[self._name] = applied_us
 
     def _doubt_results(self, entries: Sequence[Entry]) -> None:
-        """RENAME may have read a key that is not yet copied, and the scan does not list its target. Unlike a sync, this
-        replica has executed the write, because it can be elected and must then have whole transactions."""
+        """Mark the results of writes with several keys as dirty. RENAME may have read a key that is not yet copied, and
+        the scan does not list its target. Unlike a sync, this replica has executed the write, because it can be elected
+        and must then have whole transactions."""
         for entry in entries:
             writes = (write for operation in entry.operations for write in operation[WRITES] if len(write[KEYS]) > 1)
             parts = (part for write in writes for part in self._copy.datastore.by_key(write))

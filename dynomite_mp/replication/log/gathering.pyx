@@ -63,7 +63,8 @@ cdef class Gathering:
         return self.overwrites + self.waiting
 
     cpdef int add(self, Gathered request, size_t client, bint is_alone) except -1:
-        """`client` tells clients apart; 0: unknown. `is_alone`: that client has no other unanswered request."""
+        """Add a request. `client` tells clients apart; 0: unknown. `is_alone`: that client has no other unanswered
+        request."""
         cdef bint is_same = client != 0 and client == self.last_client and not is_alone
         request.is_counted = not is_same
         self.last_client = client
@@ -114,7 +115,8 @@ cdef class Gathering:
         return now_ns >= self.handed_ns + min(max(2 * self.batch_ns, <uint64_t>REPLY_NS_LEAST), <uint64_t>REPLY_NS_MOST)
 
     cdef int offer_overwrites(self) except -1:
-        """Those that no outbox takes wait like any request, before the later requests of their clients."""
+        """Offer the gathered overwrites to the outboxes. Those that no outbox takes wait like any request, before the
+        later requests of their clients."""
         cdef list offered = self.overwrites, left = [], requests
         cdef Gathered request
         cdef Py_ssize_t taken
@@ -131,8 +133,8 @@ cdef class Gathering:
         return 0
 
     cdef int submit_waiting(self) except -1:
-        """Neighbours of one kind go together. A write stays behind an earlier overwrite of any shard, because a
-        coordinator makes it wait for the overwrites that have been acknowledged."""
+        """Submit the waiting requests. Neighbours of one kind go together. A write stays behind an earlier overwrite of
+        any shard, because a coordinator makes it wait for the overwrites that have been acknowledged."""
         cdef list due = self.waiting, requests
         cdef Gathered first, request
         cdef Py_ssize_t start = 0, end
@@ -169,7 +171,7 @@ cdef dict by_shard(list requests):
 
 
 cdef Strings commands_of(list requests):
-    """Each has its token as its number, or -1 if it is no blind overwrite."""
+    """Return the requests' commands. Each has its token as its number, or -1 if it is no blind overwrite."""
     cdef Strings commands = Strings.__new__(Strings)
     cdef Gathered request
     for request in requests:

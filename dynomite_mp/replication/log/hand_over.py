@@ -108,7 +108,7 @@ class HandOver:
         self._wanted: dict[bytes, None] = {}
         self._page_keys = PAGE_KEYS_FIRST
         self._listed: list[bytes] = []  # by the scan, and not yet sent
-        self._refused: list[bytes] = []  # the leader lacks them, and its datastore cannot read their DUMPs
+        self._refused: list[bytes] = []  # the leader is missing them, and its datastore cannot read their DUMPs
         self._scanned: dict[int, list[bytes]] = {}  # the keys of each page of the scan that is in flight
         self._began_at = copy.log.last
         self._name = shard.name
@@ -138,7 +138,7 @@ class HandOver:
         )
 
     def _note_gap(self) -> None:
-        """The log had no room for some of the entries, or they are damaged."""
+        """Report an incomplete merge. The log had no room for some of the entries, or they are damaged."""
         copy, self._has_gap = self._copy, True
         self._env.host.count("log_incomplete_merges")
         log.error(
@@ -178,7 +178,8 @@ class HandOver:
             self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
 
     def _stored(self, pending: Pending, reply: bytes | None) -> None:
-        """This replica will delete the keys that the leader lacks, so each has to arrive."""
+        """Handle the leader's reply to a page of keys. This replica will delete the keys that the leader is missing, so
+        each has to arrive."""
         if (keys := self._scanned.pop(pending.number, None)) and reply is None:
             self._listed += keys
         elif keys and reply:
@@ -326,7 +327,8 @@ class HandOver:
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
 
     def _value_time(self, seq: int, timestamp: int) -> int:
-        """A copied value loses a tie: the leader has then merged that write, and its value has both sides' writes."""
+        """Return the timestamp of a value to hand over. A copied value loses a tie: the leader has then merged that
+        write, and its value has both sides' writes."""
         return max(timestamp - 1, 0) if seq <= self._unsure_through else timestamp
 
 
@@ -343,6 +345,7 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
 
 
 def _whole(operation: Operation) -> Operation:
-    """With its writes, if a merge has put them aside because checkpointed values had their effect."""
+    """Return the operation with its writes, if a merge has put them aside because checkpointed values had their
+    effect."""
     first = operation[WRITES][0]
     return (*operation[:4], unpack(kept_in(first)), operation[SOURCE]) if is_kept(first) else operation

@@ -111,7 +111,7 @@ class StoredReplies:
         return found[number][REPLY] if number in found else None
 
     def needs_majority(self, origin: int, number: int) -> bool:
-        """Whether the request that `find` has just found would be dropped by a hand-over."""
+        """Return whether the request that `find` has just found would be dropped by a hand-over."""
         found = self._scans[origin].operations.get(number) if origin in self._scans else None
         return found is not None and found[SOURCE] == AT_QUORUM
 
@@ -122,7 +122,8 @@ class StoredReplies:
 
 
 def _forget_checkpointed(found: dict[int, Operation], keys: set[bytes]) -> None:
-    """A new leader may have lacked the effect of these operations, so their replies may not hold."""
+    """Forget the operations on checkpointed keys. A new leader may have missed the effect of these operations, so their
+    replies may not hold."""
     for number in [at for at, one in found.items() if any(not keys.isdisjoint(write[KEYS]) for write in one[WRITES])]:
         del found[number]
 
@@ -230,7 +231,7 @@ class Merge:
             self._highest[origin] = max(number, self._highest.get(origin, 0))
 
     def note_flush(self, timestamp: int) -> None:
-        """In a cache, the values from before that time conflict with no write."""
+        """Record the time of a flush. In a cache, the values from before that time conflict with no write."""
         self._last_flush_us = max(self._last_flush_us, timestamp)
 
     def _outlives_flush(self, key: bytes) -> bool:
@@ -244,7 +245,7 @@ class Merge:
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
     def has_written_expiring(self, keys: Iterable[bytes]) -> bool:
-        """Whether the leader's side may have written one of these loaded keys while it had a deadline."""
+        """Return whether the leader's side may have written one of these loaded keys while it had a deadline."""
         return not self.is_complete or any(self._loaded[key].expires for key in keys if key in self._loaded)
 
     def look_for_expired(self, present: dict[bytes, int]) -> Job[None]:
@@ -276,7 +277,8 @@ class Merge:
         return self._loaded.get(key)
 
     def begin_request(self, operations: Sequence[Operation], following: Iterable[Operation]) -> None:
-        """Each overwrite repeats the later writes of its key. So of a busy key, only the last one that waits counts."""
+        """Prepare to merge a request. Each overwrite repeats the later writes of its key. So of a busy key, only the
+        last one that waits counts."""
         writes = (write for one in operations if not self._has_effect(one) for write in one[WRITES])
         keys = (key for write in writes if write[KIND] == OVERWRITE for key in set(write[KEYS]))
         self._overwrites_left = Counter(key for key in keys if self._notes_of(key) > UNFOLDED_MOST)
@@ -299,7 +301,8 @@ class Merge:
         return self._copy.datastore.conflicts() if history is None else history.conflicts
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
-        """A SET NX goes underneath the leader's increments. That is wrong if those had built on an older value."""
+        """Return the merge rules for a write. A SET NX goes underneath the leader's increments. That is wrong if those
+        had built on an older value."""
         key = write[KEYS][0]
         if (history := self._history_of(key)) and history.existed:
             if write[KIND] == OVERWRITE:
@@ -311,11 +314,11 @@ class Merge:
         return self._conflicts_of(key)
 
     def is_concurrent(self, key: bytes) -> bool:
-        """Whether the leader's side has written the key."""
+        """Return whether the leader's side has written the key."""
         return self._was_here.get(key, False) or not self._conflicts_of(key).merge_value(0)
 
     def has(self, operation: Operation) -> bool:
-        """Whether the request was executed on both sides, because its coordinator sent it again."""
+        """Return whether the request was executed on both sides, because its coordinator sent it again."""
         numbers = self._requests.get(operation[ORIGIN], ())
         is_shared = (at := bisect_left(numbers, operation[NUMBER])) < len(numbers) and numbers[at] == operation[NUMBER]
         for write in operation[WRITES] if is_shared else ():
@@ -323,7 +326,8 @@ class Merge:
         return is_shared
 
     def _has_effect(self, operation: Operation) -> bool:
-        """A leader's datastore can have executed a request that its log lacks. It has then checkpointed those keys."""
+        """Return whether the leader already has an operation's effect. A leader's datastore can have executed a request
+        that its log is missing. It has then checkpointed those keys."""
         origin, number = operation[ORIGIN], operation[NUMBER]
         return any(
             origin == own and number in numbers and all(keys.issuperset(write[KEYS]) for write in operation[WRITES])
@@ -333,7 +337,7 @@ class Merge:
     def writes_for(
         self, operation: Operation, present: dict[bytes, int], now_ms: int
     ) -> tuple[list[Write], list[bytes]]:
-        """The writes that merge an operation, and the keys for which the other side's whole value is needed."""
+        """Return the writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
             return as_kept(operation[WRITES]), []
         if self._flushed_us and not any(self._outlives_flush(key) for one in operation[WRITES] for key in one[KEYS]):
@@ -377,8 +381,8 @@ class Merge:
         return True
 
     def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
-        """The other side has repeated these later writes on top of a late overwrite. Return those that the merge rules
-        do not repeat, because the leader has not executed them since the logs diverged."""
+        """Return the `replays` that the merge rules do not repeat, because the leader has not executed them since the
+        logs diverged. `replays` are later writes that the other side has repeated on top of a late overwrite."""
         found, seen = list[Write](), Counter[bytes]()
         for write in replays:
             seen[write[COMMAND]] += 1
@@ -387,7 +391,7 @@ class Merge:
         return found
 
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
-        """Those of the other side's whole values that win. A value without a timestamp is older than every write."""
+        """Return the other side's whole values that win. A value without a timestamp is older than every write."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         values = {write[KEYS][0]: write for write in writes}
         losing.update(key for key, write in values.items() if self._is_outdated(write, timestamps[key]))
@@ -399,8 +403,8 @@ class Merge:
         return [write for write in writes if write[KEYS][0] not in losing]
 
     def _is_outdated(self, write: Write, timestamp: int) -> bool:
-        """Whether the leader's side may have written the key later, in an entry that its log does not have. A write
-        without a majority gives way if that is not known."""
+        """Return whether the leader's side may have written the key later, in an entry that its log does not have. A
+        write without a majority gives way if that is not known."""
         if self.is_complete:
             return False
         log, key = self._copy.log, write[KEYS][0]

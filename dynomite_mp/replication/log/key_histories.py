@@ -146,7 +146,7 @@ class KeyHistories:
                 self._histories[key] = [first, *(one for one in later if one[WHEN] >= overwritten_us[key])]
 
     def _move(self, key: bytes) -> None:
-        """The writes before a MOVE have left with its value."""
+        """Update a key's history for a MOVE. The writes before a MOVE have left with its value."""
         (_, overwrite), *later = self._histories[key]
         is_replaced = any(write[KIND] == OVERWRITE for _, write in later)
         if self._is_stranded and not is_replaced:
@@ -165,7 +165,8 @@ class KeyHistories:
             del self._histories[key]
 
     def _checked(self, history: History) -> History:
-        """An update whose operands may have changed has an unknown effect. Repeating it could undo its result."""
+        """Return the history with unrepeatable updates replaced. An update whose operands may have changed has an
+        unknown effect. Repeating it could undo its result."""
         return [(at, one if self._is_repeatable(one) else self._datastore.by_key(one)[0]) for at, one in history]
 
     def _is_repeatable(self, write: Write) -> bool:

@@ -112,7 +112,7 @@ class MissedWrites:
         return self.scan.seq >= log.last
 
     def are_linked(self, writes: Sequence[Write]) -> bool:
-        """Whether the key of one of these overwrites has linked keys."""
+        """Return whether the key of one of these overwrites has linked keys."""
         return self.overtaking.are_linked([write[KEYS][0] for write in writes])
 
     def is_complete(self, acknowledged: Acknowledgement) -> bool:
@@ -187,7 +187,7 @@ class LaterWrites:
         """Return the overwrites, each followed by the later writes of its key; and the operations of those writes. An
         overwrite is left out if they cannot be repeated, if its database was flushed later, or if its key is `losing`.
 
-        `overwritten_us`: the time of each key's last overwrite. `recent` lacks the transactions that only overwrite.
+        `overwritten_us`: the time of each key's last overwrite. `recent` omits the transactions that only overwrite.
         """
         writes = [one for one in writes if one[KEYS][0] not in losing or overtaking.are_linked(one[KEYS])]
         if busy := overtaking.too_busy([one[KEYS][0] for one in writes]):

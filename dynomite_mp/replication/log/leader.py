@@ -87,7 +87,7 @@ class Leader:
         self.in_sync: tuple[str, ...] = (env.me,)
         self.has_quorum = self.is_elected
         self.is_leaving = False
-        self.is_unclean = False  # it may lack committed entries
+        self.is_unclean = False  # it may be missing committed entries
         self.may_repeat = bool(copy.remains)  # see Status
         self.awaits_successor = True  # if its keys have expired early: a reachable replica may have them
         self.admission = Admission()
@@ -177,7 +177,7 @@ class Leader:
         return self._execute(entry) if (entry := self._batches.remote_entry()) else exchange.next_job()
 
     def _before_clients(self, job: Job[None]) -> Job[None]:
-        """Clients get a turn behind each job for another datacenter."""
+        """Run a job for another datacenter, and then give the clients a turn."""
         yield from job
         self._release()
         if self._batches.waiting:
@@ -209,7 +209,7 @@ class Leader:
         self._advance()
 
     def _accept_expiry(self) -> Job[None]:
-        """No reachable replica has the keys that expired early here. The followers compare theirs with these."""
+        """Accept early expiries, since no reachable replica has those keys. The followers then compare their keys."""
         copy, doubts = self._copy, self._copy.expiry_doubts
         log.warning("shard %s: no replica is sure to have all keys with deadlines; this one's count", self._name)
         yield from self._checkpoint([EXPIRED + b"%d" % copy.expired_ms])
@@ -219,7 +219,7 @@ class Leader:
         self._env.has_update = True
 
     def _checkpoint(self, notes: Sequence[bytes] = ()) -> Job[None]:
-        """Puts this replica's values of its dirty keys into the log."""
+        """Put this replica's values of its dirty keys into the log."""
         copy = self._copy
         batch = yield from self._batches.checkpoint(notes)
         assert batch.entry is not None
@@ -275,7 +275,7 @@ class Leader:
     # ---- messages
 
     def on_requests(self, sender: str, message: Requests) -> None:
-        """Frames between datacenters take several connections, so they overtake each other."""
+        """Accept requests in order. Frames between datacenters take several connections, and overtake each other."""
         origin = message.origin
         if message.term != self.term:
             return
@@ -329,8 +329,9 @@ class Leader:
             self._answer()
 
     def on_inquiry(self, sender: str, inquiry: Inquiry) -> None:
-        """A request makes progress while the datastore works on it or on those before it, and then while entries are
-        transferred and committed. So it does while a replica that it waits for is busy with a large value."""
+        """Report progress. A request makes progress while the datastore works on it or on those before it, and then
+        while entries are transferred and committed. So it does while a replica that it waits for is busy with a large
+        value."""
         env, origin = self._env, inquiry.origin
         if inquiry.term != self.term:
             return
@@ -348,7 +349,7 @@ class Leader:
         env.send(sender, self._name, Held(self.term, origin, inquiry.through, idle_ms, stuck))
 
     def report_interrupted(self) -> None:
-        """The datastore's connection or the transaction has failed. A request that was running may be the cause."""
+        """Report the running requests, which may have made the datastore's connection or the transaction fail."""
         for (sender, origin), numbers in self._batches.running_by_origin().items():
             held = Held(self.term, origin, 0, {}, self._batches.hanging(origin), numbers)
             self._env.send(sender, self._name, held)

@@ -47,7 +47,7 @@ log = logging.getLogger("dynomite_mp.io")
 ORIGINS: Final = RESERVED + b"origins"
 """Among dirty keys: `origins` may name requests that the log does not have."""
 EXPIRED: Final = RESERVED + b"expired:"
-"""Among an entry's keys, before a time: the leader may lack keys with deadlines up to then, and its keys count."""
+"""Among an entry's keys, before a time: the leader may be missing keys with deadlines up to then; its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
 PAGE_KEYS: Final = 1000
 CLOCK_NOTE_MS: Final = 1000  # each note is synced
@@ -128,7 +128,7 @@ class LocalCopy:
         self.ballot, self.can_promise = ballot, True
 
     def forget(self) -> None:
-        """Starts anew, for a log that this replica has not been part of."""
+        """Start anew, for a log that this replica has not been part of."""
         assert self.contents is Contents.LOST and not self.remains
         self.log.reset([], 0)
         self.ballot, self.commit, self.origins = Ballot(), 0, {}
@@ -192,7 +192,7 @@ class LocalCopy:
             self.dirty = _lowest_first(self.dirty)
 
     def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
-        """From now on it has no position. It still votes by what it has acknowledged."""
+        """Discard the replica's position. It still votes by what it has acknowledged."""
         self._raise_floor()
         self.contents, self._remains, self.dirty, self._ahead = contents, remains, {}, START
         self.missing = MissingValues()
@@ -205,7 +205,7 @@ class LocalCopy:
         self.expired_ms, self.expiry_doubts = max(self.expired_ms, until_ms), self.expiry_doubts + 1
 
     def read_datastore_clock(self, skew_ms: int, *, is_repeated: bool = False) -> Job[None]:
-        """`is_repeated`: only a clock that has become wrong is a new doubt, so that a copy can go on."""
+        """Check the datastore's clock. If `is_repeated`, only a newly wrong one is a doubt, so a copy can go on."""
         before, self.expires_early = self.expires_early, (yield from self.datastore.may_expire_early(skew_ms))
         if self.expires_early and not (before and is_repeated):
             self.note_early_expiry(UNLIMITED)
@@ -217,7 +217,7 @@ class LocalCopy:
         self, term: int, seq: int, journal: Sequence[bytes], origins: dict[int, int], dirty: Dirty | None = None,
         overwrites: Sequence[Overwritten] = (),
     ) -> bytes:  # fmt: skip
-        """For a transaction that takes the datastore from the end of the log to `seq`."""
+        """Build the record for a transaction that takes the datastore from the end of the log to `seq`."""
         return self._record(term, seq, journal, self.contents, dirty or self.dirty, origins, overwrites)
 
     def _record(
@@ -242,12 +242,12 @@ class LocalCopy:
                 self._address = (self.datastore.address,)
 
     def note_jump(self, highest_ms: int) -> None:
-        """The ballot keeps this for good, because a datastore can keep its early expiries and lose any later record."""
+        """Store a clock jump in the ballot for good: a datastore can keep early expiries and lose later records."""
         self.promise(clock_ms=max(self.ballot.clock_ms + 1, highest_ms))
 
     def note_unstored_clock(self, reading_ms: int) -> None:
-        """A replica whose disk is full stores neither a record nor a ballot. Its datastore still expires keys, and the
-        last block of its file has room for that. Raise OSError."""
+        """Store a clock reading. A replica whose disk is full stores neither a record nor a ballot. Its datastore still
+        expires keys, and the last block of its file has room for that. Raise OSError."""
         if reading_ms > self._disk.noted_clock_ms + CLOCK_NOTE_MS:
             self._disk.note_clock(reading_ms)
 
@@ -262,13 +262,13 @@ class LocalCopy:
         return origins
 
     def read_origins(self) -> Job[None]:
-        """Without a record, only the log knows which requests were executed. None of them may run again."""
+        """Read the executed requests from the log, their only source without a record. None may run again."""
         for page in self.log.pages(self.log.last - RETRIED_ENTRIES):
             self.origins = self.origins_with(entry.origins for entry in page)
             yield from self.datastore.pause()
 
     def open(self, latest_ms: int, *, has_prior_keys: bool) -> Job[None]:
-        """Reads from the record what the datastore holds, on every new connection. No clock that is right shows more
+        """Read from the record what the datastore holds, on every new connection. No clock that is right shows more
         than `latest_ms`. `has_prior_keys`: see Limits. A scan for later logs would prolong the pause of that switch."""
         if (noted_ms := self._disk.noted_clock_ms) > latest_ms:  # from a full disk, or from the datastore's start
             self.note_jump(noted_ms)
@@ -345,7 +345,7 @@ class LocalCopy:
             self.contents, self.dirty, self.origins, self._ahead = Contents.EXACT, {}, {}, START
 
     def has_any_keys(self) -> Job[bool]:
-        """After `servers` has changed, other nodes' shards count too. A sync would leave stale keys at those nodes."""
+        """Look for keys. After `servers` has changed, other nodes' shards count: a sync would leave them stale."""
         found = (yield from self.datastore.positions()) if self.other_shards and self._has_other_address else ()
         return any(name in self.other_shards for name in found) or (yield from self.has_keys())
 
@@ -381,7 +381,7 @@ class LocalCopy:
             self.mark_dirty(record.journal, record.seq + 1)
 
     def _replay(self, seq: int) -> Job[None]:
-        """The datastore has lost its last writes, or was restored from an older copy."""
+        """Replay the log into a datastore that has lost its last writes, or was restored from an older copy."""
         log.warning("shard %s: the datastore is at entry %d of %d; replaying the log", self.name, seq, self.log.last)
         self._raise_floor()
         for page in self.log.pages(seq):
@@ -407,13 +407,13 @@ class LocalCopy:
         yield from self.save()
 
     def apply(self, entries: Sequence[Entry], packed: Sequence[bytes], is_partial: bool) -> Job[None]:
-        """`is_partial`: a sync is scanning, so any key may be missing or stale."""
+        """Apply and log entries. `is_partial`: a sync is scanning, so any key may be missing or stale."""
         origins = yield from self._execute(entries, self.dirty, is_partial)
         self.log.append(entries, packed)
         self.origins = origins
 
     def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False) -> Job[dict[int, int]]:
-        """Applies entries to the datastore, and returns the origins that include theirs."""
+        """Apply entries to the datastore, and return the origins that include theirs."""
         if self.contents is AHEAD:
             self.contents = Contents.MIXED
         journal = Strings()
@@ -442,7 +442,7 @@ class LocalCopy:
         return origins
 
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
-        """Takes the values of the end of this log. Returns the keys that the datastore has refused."""
+        """Take the values of the end of this log. Return the keys that the datastore has refused."""
         term, seq = self.log.term, self.log.last
         keys = [key for write in writes for key in write[KEYS]] if self.has_position or self.dirty else []
         refused: Dirty = {}
@@ -473,7 +473,7 @@ class LocalCopy:
         return [*refused, FUNCTIONS] if misses_functions else refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
-        """Drops the entries behind `seq`, which the leader does not have. Their keys become dirty."""
+        """Drop the entries behind `seq`, which the leader does not have. Their keys become dirty."""
         assert seq + 1 >= self.log.first
         keys = {ORIGINS}
         for page in self.log.pages(seq):

@@ -41,7 +41,7 @@ class Merges:
         self.withholds_values = False  # see copy.Source
 
     def may_take(self, request: Request) -> bool:
-        """Whether it is of a hand-over that need not wait for another leader."""
+        """Return whether it is of a hand-over that need not wait for another leader."""
         if request.kind not in (MERGE, VALUES):
             return False
         source = self._sources.get(request.payload[MERGE_SOURCE])

@@ -44,8 +44,8 @@ from dynomite_mp.replication.log.stream import Pending
 
 
 class LogNode:
-    """`has_crashed`: the machine or its disk has failed since the last run, so the files may lack their last writes.
-    `remote` has the shards of each other datacenter."""
+    """`has_crashed`: the machine or its disk has failed since the last run, so the files may be missing their last
+    writes. `remote` has the shards of each other datacenter."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class LogNode:
         """Changes whenever the datastore may have restarted, which makes the cursors of its scans void."""
 
     def statuses(self, shard: Shard) -> dict[str, Status]:
-        """Of the shard's replicas that are reachable."""
+        """Return the statuses of the shard's replicas that are reachable."""
         if self._me in shard.members:
             return self.replicas[shard.name].statuses()
         return {one: status for one in shard.members if (status := self.peers.status_of(one, shard.name))}
@@ -117,11 +117,11 @@ class LogNode:
         replica.on_replies(replies)
 
     def note_large(self, size_bytes: int) -> None:
-        """To be called before a value is copied."""
+        """Announce a pause if a value is large. Call this before the value is copied."""
         self._env.note_large(size_bytes)
 
     def note_many(self, commands: int) -> None:
-        """To be called before the commands of a transaction are handled."""
+        """Announce a pause if a transaction has many commands. Call this before they are handled."""
         self._env.note_many(commands)
 
     def on_frame(self, frame: bytes | bytearray, is_direct: bool = True) -> None:
@@ -187,13 +187,13 @@ class LogNode:
             coordinator.tick()
 
     def note_read(self, shard: Shard, keys: Sequence[bytes], reader: str = "") -> None:
-        """Takes a sample of the reads that `reader` has answered. All replicas evict, and each counts a read once."""
+        """Take a sample of the reads that `reader` has answered. All replicas evict, and each counts a read once."""
         for member in shard.members:
             if member != reader:
                 self._env.send(member, shard.name, Touch(keys))
 
     def move_home(self, rule: str, datacenter: str, *, is_forced: bool) -> None:
-        """Every leader gets the order, and those that it is for log it."""
+        """Order a move of a rule's home. Every leader gets the order, and those that it is for log it."""
         deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         for coordinator in self._all:
             if coordinator.leader:
@@ -210,7 +210,7 @@ class LogNode:
         set_aside(writes, self._env)
 
     def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
-        """The shard's leader asks that datacenter for the whole values."""
+        """Make the shard's leader ask that datacenter for the keys' whole values."""
         pending = Pending(WANT_KEYS, AT_MAJORITY, 0, (datacenter, keys))
         pending.deadline_ms = self._env.now_ms + self._env.limits.timeout_ms
         self.coordinators[list(self.shards).index(shard)].enqueue(pending)
@@ -228,7 +228,7 @@ class LogNode:
         return next((partial(ask, one, recall) for one, recall in claims if recall), None)
 
     def homes(self) -> dict[str, set[str]]:
-        """The home of each rule. There are several while it moves."""
+        """Return the home of each rule. There are several while it moves."""
         found: dict[str, set[str]] = {}
         for forwarding in filter(None, (one.forwarding for one in self.coordinators)):
             for rule in forwarding.homes.rules:
@@ -239,7 +239,7 @@ class LogNode:
         return self.replicas[shard].clock_ahead_ms() if self.peers.skewed else 0
 
     def clock_skews_us(self) -> dict[str, int]:
-        """By how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
+        """Return by how much this node's clock is ahead of each other node's, or 0 if that is within the limit."""
         return self._env.clock_skews_us()
 
     @property
@@ -253,7 +253,8 @@ class LogNode:
         return all(one.is_idle for one in self._all)
 
     def freeze(self, is_frozen: bool) -> None:
-        """Frozen replicas keep their roles and their positions, as if their process were paused."""
+        """Freeze or resume the replicas. Frozen replicas keep their roles and their positions, as if their process were
+        paused."""
         self._env.has_update |= is_frozen != self._is_frozen
         self._is_frozen = is_frozen
         for replica in self.replicas.values():
@@ -264,11 +265,11 @@ class LogNode:
             coordinator.close()
 
     def set_limits(self, limits: Limits) -> None:
-        """Only the timeout may differ from that at the start."""
+        """Replace the limits. Only the timeout may differ from that at the start."""
         self._env.limits = limits
 
     def note_order(self) -> None:
-        """To be called after a replica's `is_leaving` or `is_resting` was changed."""
+        """Schedule a status update. Call this after changing a replica's `is_leaving` or `is_resting`."""
         self._env.has_update = True
 
     # ---- acting
@@ -333,7 +334,8 @@ class LogNode:
             self._host.send(member, frame_of(self._me, []))
 
     def _send_heartbeats(self, targets: Sequence[str], statuses: dict[str, Any]) -> None:
-        """Heartbeats go first in their frames, and also by the direct way while that does not seem to work."""
+        """Send heartbeats. They go first in their frames, and also by the direct way while that does not seem to
+        work."""
         env, peers, host = self._env, self.peers, self._host
         peers.probers.clear()
         times = self._boot, host.monotonic_us(), host.wall_us()

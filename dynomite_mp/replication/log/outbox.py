@@ -76,7 +76,7 @@ class Outbox:
         return list(streams.values())
 
     def note_leader(self, status: Status) -> None:
-        """To be called before anything is sent to a new leader."""
+        """Record a new leader. Call this before anything is sent to it."""
         self._epoch = status.log_id, max(status.term, status.commit[EPOCH])
         for run in self.runs():
             if run.seen is not None:
@@ -173,7 +173,8 @@ class Outbox:
             self.earlier[0].send([])
 
     def acknowledge(self) -> None:
-        """To be called when the turn's frames are sent, so that an overwrite leaves before its client's next write."""
+        """Acknowledge the logged overwrites. Call this when the turn's frames are sent, so that an overwrite leaves
+        before its client's next write."""
         while self._logged:
             self._reply(self._logged.pop(0))
 
@@ -183,7 +184,8 @@ class Outbox:
             give(asker, ok)
 
     def _leader_time_us(self) -> int:
-        """No earlier than the leader's clock, so an overwrite never loses to one that the leader executed before."""
+        """Return a time no earlier than the leader's clock, so an overwrite never loses to one that the leader executed
+        before."""
         if self._stream.leader == self._env.me:
             return self._env.wall_us()
         offset_us = self._env.peers.offset_us(self._stream.leader)
@@ -225,7 +227,7 @@ class Outbox:
             self.trim()
 
     def trim(self) -> None:
-        """A record is confirmed when its last request is."""
+        """Remove the confirmed records. A record is confirmed when its last request is."""
         if self._records is None or self._records.last < self._records.first or self.earlier:
             return
         self._trimmed_ms = self._env.now_ms

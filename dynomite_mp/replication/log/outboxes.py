@@ -22,11 +22,11 @@ class Outboxes:
         self.shards: list[ShardOutbox] = []
 
     def is_confirmed(self, serial: int) -> bool:
-        """Whether the leaders have every overwrite up to that one."""
+        """Return whether the leaders have every overwrite up to that one."""
         return not any(one.has_unconfirmed(serial) for one in self.shards)
 
     def has_earlier(self, serial: int, asking: ShardOutbox) -> bool:
-        """Whether another shard still waits for an overwrite that was acknowledged before a request came.
+        """Return whether another shard still waits for an overwrite that was acknowledged before a request came.
 
         Programs store a job's data and then push its id, so whoever pops the id must find the data.
         """

@@ -195,7 +195,8 @@ class Overtaking:
         return any(self._all[key].links for key in keys)
 
     def is_superseded(self, key: bytes, next_us: int) -> bool:
-        """Whether an overwrite needs no repeated writes, because the outbox's next one of that time replaces it."""
+        """Return whether an overwrite needs no repeated writes, because the outbox's next one of that time replaces
+        it."""
         own = self._all[key]
         return bool(own.writes or own.run) and own.linked_us > next_us
 

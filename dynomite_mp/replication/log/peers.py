@@ -124,7 +124,7 @@ class Peers:
         peer.is_linked, peer.has_ended = is_linked, has_ended
 
     def note_frame(self, member: str, now_ms: float, *, is_direct: bool) -> bool:
-        """Returns whether it ends a silence on that node's own connection."""
+        """Record a frame's arrival. Return whether it ends a silence on that node's own connection."""
         peer = self.all[member]
         peer.heard_ms = now_ms
         if not is_direct:
@@ -137,7 +137,7 @@ class Peers:
         self.awaited.update(one for one in members if one in self.all and self.all[one].is_slow)
 
     def note_heartbeat(self, member: str, heartbeat: Heartbeat, monotonic_us: int, wall_us: int) -> bool:
-        """Returns whether it has any update but the progress of replicas that have a leader."""
+        """Record a heartbeat. Return whether it has any update but the progress of replicas that have a leader."""
         peer = self.all[member]
         if heartbeat.boot == peer.newest_boot and heartbeat.sent_us < peer.newest_sent_us:
             return False  # it was overtaken on another route
@@ -172,13 +172,14 @@ class Peers:
         return peer.standing != before or self.routes.get(member) != member
 
     def note_own_jump(self, by_us: int) -> None:
-        """The next heartbeats must bound the new time. Otherwise a peer could take its own wrong clock for right."""
+        """Record a jump of this node's clock. The next heartbeats must bound the new time. Otherwise a peer could take
+        its own wrong clock for right."""
         self.skewed.update(self.all)
         for peer in self.all.values():
             peer.echo_us = None if peer.echo_us is None else peer.echo_us + by_us
 
     def refresh(self, now_ms: float) -> bool:
-        """Finds the routes anew. Returns whether there is an update for the other nodes."""
+        """Find the routes anew. Return whether there is an update for the other nodes."""
         hears, hears_directly = [], []
         for member, peer in self.all.items():
             since_ms = now_ms - peer.silence_ms
@@ -216,7 +217,7 @@ class Peers:
         self.relays = {route for member, route in self.routes.items() if route != member and self.all[route].is_slow}
 
     def route_to(self, member: str) -> str:
-        """The node itself, another one that reaches it, or nothing."""
+        """Return the next hop to a node: that node, another one that reaches it, or nothing."""
         if member in self.hears_directly and self._me in self.all[member].hears_directly:
             return member
         # Two nodes of one datacenter do not go through another datacenter, whose delay would be in every write.
@@ -235,7 +236,7 @@ class Peers:
         return member == self._me or self.all[member].is_current
 
     def offset_us(self, member: str) -> int | None:
-        """At least the difference between its wall clock and this node's monotonic clock."""
+        """Return an upper bound of the difference between a peer's wall clock and this node's monotonic clock."""
         samples = self.all[member].highest_us
         return min(samples) if samples else None
 
@@ -244,7 +245,8 @@ class Peers:
         return max(self.all[member].lowest_us)
 
     def clock_error_us(self, own_offset_us: int) -> int:
-        """By how much this node's clock is ahead of most others, or behind if negative; 0: it is within the limit.
+        """Return by how much this node's clock is ahead of most others, or behind if negative; 0: it is within the
+        limit.
 
         A clock is right if no reachable node disagrees. Of two halves, the one whose clocks have jumped since they
         agreed is wrong. If they never agreed, the later half is wrong, because it makes datastores delete keys.
@@ -267,7 +269,7 @@ class Peers:
         return error_us if min(moves_us) > self._limits.skew_ms * 1000 else 0
 
     def skews_us(self, own_offset_us: int) -> dict[str, int]:
-        """The same against each node that has been heard."""
+        """Return this node's clock skew against each node that has been heard; 0: it is within the limit."""
         return {member: self._skew_us(peer, own_offset_us) for member, peer in self.all.items() if peer.highest_us}
 
     def _skew_us(self, peer: Peer, own_offset_us: int) -> int:
@@ -277,8 +279,8 @@ class Peers:
 
 
 def standing_of(statuses: Mapping[str, Status]) -> dict[str, Status]:
-    """The statuses without the fields that change with every entry. Elections need those, so a replica that has no
-    leader keeps them."""
+    """Return the statuses without the fields that change with every entry. Elections need those, so a replica that has
+    no leader keeps them."""
     return {
         shard: status._replace(
             position=START,

@@ -52,19 +52,19 @@ class Records(Protocol):
         """Return whether the file was torn or damaged when it was opened."""
 
     def append(self, records: Sequence[bytes]) -> None:
-        """Without records, it only makes sure that the disk has room for the next ones."""
+        """Append records. Without any, only make sure that the disk has room for the next ones."""
 
     def read(self, number: int, size_bytes: int) -> list[bytes]:
-        """From that one on: about that many bytes, and at least one record. If that one is damaged, there are none,
-        and `first` moves behind it."""
+        """Read records from the given one on: about that many bytes, and at least one record. If that one is damaged,
+        there are none, and `first` moves behind it."""
 
     def truncate(self, last: int) -> None: ...
 
     def reset(self, last: int) -> None:
-        """Removes all; the next one has the number `last` + 1."""
+        """Remove all records; the next one has the number `last` + 1."""
 
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
-        """Removes old ones that are not wanted beyond `least_bytes`, and any beyond `most_bytes`."""
+        """Remove old records that are not wanted beyond `least_bytes`, and any beyond `most_bytes`."""
 
     def first_within(self, most_bytes: int) -> int:
         """Return what `first` would be if all beyond `most_bytes` were removed."""
@@ -157,7 +157,7 @@ class Disk(Protocol):
     def load(self, name: str) -> bytes | None: ...
 
     def save(self, name: str, content: bytes, *, sync: bool) -> None:
-        """Replaces the file atomically. With `sync` it survives a power failure."""
+        """Replace the file atomically. With `sync` it survives a power failure."""
 
 
 class Host(Protocol):
@@ -176,23 +176,23 @@ class Host(Protocol):
         """Return a function that tests whether a key belongs to the shard, in any datacenter."""
 
     def exchange(self, shard: Shard, exchange: Exchange) -> None:
-        """Sends it on the shard's datastore connection. Replica.on_replies gets the replies."""
+        """Send requests on the shard's datastore connection. Replica.on_replies gets the replies."""
 
     def send(self, member: str, frame: bytes) -> None:
-        """Best effort."""
+        """Send a frame to a node, with no guarantee of delivery."""
 
     def send_now(self, member: str, frame: bytes) -> None:
         """Send a frame without waiting for the end of the turn."""
 
     def reconnect(self, member: str) -> None:
-        """That node is running, so a connection to it that is down must not wait out its backoff."""
+        """Reconnect to a node that is known to run, without waiting for the backoff."""
 
     def reply(self, asker: Any, reply: bytes) -> None: ...
 
     def reply_all(self, askers: list[Any], replies: Strings) -> None: ...
 
     def allow_reads(self, shard: Shard, members: Sequence[str]) -> None:
-        """These replicas have every write that this node has been answered, so it may read from them directly."""
+        """Allow direct reads from these replicas, which have every write that was acknowledged to this node."""
 
     def serve_reads(self, shard: Shard, is_readable: bool) -> None:
         """Set whether this node's datastore may answer such reads."""
@@ -207,7 +207,7 @@ class Host(Protocol):
         """Keep acknowledged overwrites for an operator's decision. It may raise OSError."""
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
-        """A script has written these keys of other shards to this node's datastore."""
+        """Handle keys of other shards that a script has written to this node's datastore."""
 
     @property
     def note_conflict(self) -> Callable[[bytes, str, str], None]:

@@ -207,7 +207,7 @@ class Replica(Jobs):
         return diagnose(self.shard, statuses, self.copy.ballot.decision)
 
     def remote_diagnosis(self) -> Diagnosis | None:
-        """Why this leader cannot catch up with another datacenter."""
+        """Return why this leader cannot catch up with another datacenter."""
         return self.role.exchange.catch_up.diagnosis() if isinstance(self.role, Leader) and self.role.exchange else None
 
     @property
@@ -261,7 +261,7 @@ class Replica(Jobs):
         self._set_readable(False)
 
     def _guarded(self, action: Any, *arguments: Any) -> Any:
-        """Anything that writes the ballot or the log can meet a full disk."""
+        """Run an action, and handle its OSError. Anything that writes the ballot or the log can meet a full disk."""
         try:
             return action(*arguments)
         except OSError as failure:
@@ -286,7 +286,7 @@ class Replica(Jobs):
             self.copy.log.make_room(self.copy.commit + 1, self._env.limits.log_bytes)
 
     def _close(self, trouble: str) -> None:
-        """What the datastore holds is read anew before anything else is done."""
+        """Give up the role and the running job. What the datastore holds is read anew before anything else is done."""
         self._job, self._is_open, self._campaign = None, False, None
         self._set_role(None)
         self._env.has_update = True
@@ -314,7 +314,7 @@ class Replica(Jobs):
         self._has_opened = True
 
     def _check(self) -> Job[None]:
-        """Notices that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
+        """Notice that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:
             yield from self.copy.datastore.check()
             yield from self._note_what_it_may_lose()
@@ -334,8 +334,8 @@ class Replica(Jobs):
                 self.copy.promise(may_have_evicted=True)
 
     def reload(self, keys: Sequence[bytes]) -> None:
-        """Its datastore's values of these keys are in doubt. A follower takes the leader's, and a leader sends its
-        own to the followers."""
+        """Reload keys whose values in this datastore are in doubt. A follower takes the leader's, and a leader sends
+        its own to the followers."""
 
         def mark() -> Job[None]:
             self.copy.mark_dirty(keys, self.copy.log.last + 1)
@@ -344,11 +344,11 @@ class Replica(Jobs):
         self._tasks.append(mark())
 
     def remove(self, keys: Sequence[bytes]) -> None:
-        """Deletes keys that are of no shard of this node."""
+        """Delete keys that are of no shard of this node."""
         self._tasks.append(self.copy.save(keys))
 
     def add_task(self, job: Job[None]) -> None:
-        """It runs between two transactions. It is dropped if the connection ends meanwhile."""
+        """Queue a job to run between two transactions. It is dropped if the connection ends meanwhile."""
         self._tasks.append(job)
 
     @property
@@ -423,15 +423,16 @@ class Replica(Jobs):
             self._env.send(sender, self.shard.name, Vote(request.epoch, self.status()))
 
     def _note_empty_start(self, candidate: Position) -> None:
-        """The datastores may only have started with the wrong files. Another datacenter would refill them."""
+        """Take note if the shard is about to start empty. The datastores may only have started with the wrong files.
+        Another datacenter would refill them."""
         copy, env = self.copy, self._env
         is_empty = candidate == START and copy.contents is Contents.LOST and not copy.remains
         if is_empty and len(self.shard.members) > 1 and not (env.remote or env.limits.is_cache):
             copy.promise(empty_epoch=copy.ballot.epoch)
 
     def _enter(self, epoch: int, voted_for: str, **changes: Any) -> None:
-        """From now on it ignores all earlier epochs. Another replica's epoch has a candidate, which gets time to win.
-        Otherwise two replicas could depose each other in turn."""
+        """Enter an epoch, and ignore all earlier ones from now on. Another replica's epoch has a candidate, which gets
+        time to win. Otherwise two replicas could depose each other in turn."""
         ballot = self.copy.ballot
         assert epoch > ballot.epoch or not ballot.is_member or ballot.voted_for in ("", voted_for)  # one vote per epoch
         if is_later := epoch > ballot.epoch:
@@ -447,7 +448,8 @@ class Replica(Jobs):
     # ---- an operator's orders
 
     def _on_decide(self, order: messages.Decide) -> None:
-        """A leader is chosen only where that choice is on offer, because a node has replicas of several shards."""
+        """Handle an operator's decision. A leader is chosen only where that choice is on offer, because a node has
+        replicas of several shards."""
         stuck = self.diagnosis()
         is_offered = stuck is not None and any(choice.leader == order.leader for choice in stuck.choices)
         self.decide(order.lost, order.leader if is_offered else "")
@@ -479,9 +481,10 @@ class Replica(Jobs):
         self._guarded(partial(self.copy.promise, has_lost_writes=False))
 
     def _update_decision(self) -> None:
-        """A decision ends at the other replicas before a lost member counts in a majority again. Otherwise one of
-        them could later be elected without it, and would undo what that majority has committed. So such a member
-        joins anew, like one on a new disk, and no replica takes over a decision until it joins."""
+        """Adopt or end a decision about lost members. A decision ends at the other replicas before a lost member counts
+        in a majority again. Otherwise one of them could later be elected without it, and would undo what that majority
+        has committed. So such a member joins anew, like one on a new disk, and no replica takes over a decision until
+        it joins."""
         heard, me, copy = self._heard(), self._env.me, self.copy
         if not (decisions := decisions_in(heard)):
             return
@@ -498,7 +501,7 @@ class Replica(Jobs):
     # ---- its role
 
     def statuses(self) -> dict[str, Status]:
-        """Of the replicas of this log that are reachable and not declared lost, and of this one."""
+        """Return the statuses of the replicas of this log that are reachable and not declared lost, and of this one."""
         heard, lost = self._heard(), self.copy.ballot.decision.lost
         return {one: own for one, own in heard.items() if one not in lost or one == self._env.me} if lost else heard
 
@@ -525,7 +528,7 @@ class Replica(Jobs):
             self._guarded(self.role.tick)
 
     def reconsider(self) -> None:
-        """Takes the role that the statuses call for."""
+        """Take the role that the statuses call for."""
         self._guarded(self._reconsider)
         self._assert_invariants()
 
@@ -578,7 +581,8 @@ class Replica(Jobs):
             self._set_readable(False)
 
     def _note_if_irreplaceable(self) -> None:
-        """A wrong clock costs only expiring keys. So it must not keep the best copy from leading a shard that waits."""
+        """Record whether the shard needs this replica as its leader. A wrong clock costs only expiring keys. So it must
+        not keep the best copy from leading a shard that waits."""
         env, role, name = self._env, self.role, self.shard.name
         in_sync = role.in_sync[1:] if isinstance(role, Leader) and name in env.irreplaceable else ()
         followers = (env.peers.status_of(one, name) for one in in_sync)
@@ -592,8 +596,9 @@ class Replica(Jobs):
                 env.irreplaceable.add(name)
 
     def _watch_clock(self) -> None:
-        """A datastore expires keys by its machine's clock. So after that clock was set back, keys with deadlines up to
-        its highest reading may be missing, until they are reloaded or that time has come."""
+        """Check the clock for errors and jumps. A datastore expires keys by its machine's clock. So after that clock
+        was set back, keys with deadlines up to its highest reading may be missing, until they are reloaded or that time
+        has come."""
         copy, now_ms, error_us = self.copy, self._env.wall_ms(), self._env.clock_error_us()
         is_update = self._noted_jumps != self._env.clock_jumps or (error_us and not self._clock_error_us)
         if bool(error_us) != bool(self._clock_error_us):
@@ -614,13 +619,13 @@ class Replica(Jobs):
             copy.note_jump(max(now_ms, self._env.stepped_back_from_ms))
 
     def _after_jump(self) -> Job[None]:
-        """It runs before any write or reload, because memcached gets distant deadlines by its own clock, whose
-        difference from the node's has changed."""
+        """Check the datastore and store the record after a clock jump. This runs before any write or reload, because
+        memcached gets distant deadlines by its own clock, whose difference from the node's has changed."""
         yield from self.copy.datastore.check()
         yield from self.copy.save()
 
     def _meet_other_log(self) -> None:
-        """A majority has started another log for this shard. Only an empty replica can join it."""
+        """Handle another log that a majority has started for this shard. Only an empty replica can join it."""
         peers, copy = self._env.peers, self.copy
         statuses = [peers.status_of(member, self.shard.name) for member in self.shard.members if member != self._env.me]
         is_led = any(
@@ -762,7 +767,8 @@ class Replica(Jobs):
         return all(map(is_new, self.statuses().values()))
 
     def _seek_votes(self, voters: dict[str, Status], better: int, highest: int) -> None:
-        """Of a replica that can win. `better` replicas stand before it. `highest` is the highest known epoch."""
+        """Seek votes for this replica, which can win. `better` replicas stand before it. `highest` is the highest known
+        epoch."""
         env, me, clock = self._env, self._env.me, self._election
         clock.advance(min(env.now_ms if one == me else env.peers.all[one].heard_ms for one in voters))
         outcome = self._verdict(me, voters)
@@ -784,7 +790,8 @@ class Replica(Jobs):
         self._ask_for_votes(self._campaign)
 
     def _ask_for_votes(self, campaign: Campaign) -> None:
-        """A request or a vote is lost if a synced write has interrupted the route. A repeated vote needs no write."""
+        """Send or repeat the requests for votes. A request or a vote is lost if a synced write has interrupted the
+        route. A repeated vote needs no write."""
         campaign.asked_ms = self._env.now_ms
         self._note_empty_start(self.copy.position)
         for member in self.shard.members:
@@ -829,7 +836,8 @@ class Replica(Jobs):
             self._ask_for_votes(campaign)
 
     def _has_lost_all(self, own: Status) -> bool:
-        """Of an election's winner. A log that a change of the topology has prepared never starts without a position."""
+        """Return whether an election's winner has lost all its data. A log that a change of the topology has prepared
+        never starts without a position."""
         is_empty = own.position == START and not (own.is_dirty or own.remains) and own.contents != Contents.UNKNOWN
         return is_empty and has_generation(self._env.me) and not (self._env.remote or self._env.limits.is_cache)
 
@@ -859,12 +867,12 @@ class Replica(Jobs):
 
 
 def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:
-    """Whether another replica can lead, or another datacenter can take over from a sole one."""
+    """Return whether another replica can lead, or another datacenter can take over from a sole one."""
     remote = leader.exchange.shippers if leader.is_sole and leader.exchange else ()
     return any(one.can_lead for one in statuses.values()) or any(one.status and one.status.serves for one in remote)
 
 
 def _is_fit(status: Status, most: Handicap) -> bool:
-    """Whether a follower could take over once it has caught up, without the leader executing anything for it."""
+    """Return whether a follower could take over once it has caught up, without the leader executing anything for it."""
     needs_more = status.sync or status.unmerged or status.has_prior_keys or status.contents >= Contents.LOST
     return status.can_lead and not needs_more and status.handicap <= most

@@ -39,8 +39,8 @@ class Record(NamedTuple):
     origins: dict[int, int]
     remains: int = Remains.PART
     ahead: Position = START
-    """A position that the keys have reached and the log may not show: that behind a transaction that the log lacks, or
-    with an isolated leader's term, that before its entries."""
+    """A position that the keys have reached and the log may not show: that behind a transaction that the log is
+    missing, or with an isolated leader's term, that before its entries."""
     clock_ms: int = 0
     """The highest reading of the machine's clock since it was last set back."""
     expired_ms: int = 0
@@ -110,7 +110,8 @@ class Ballot:
     """Its datastore has refused the function libraries of a sync. A dirty key would keep the replica from serving."""
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
-        """Whether the log has begun anew without the keys of this record, so that a sync would delete the last copy."""
+        """Return whether the log has begun anew without the keys of this record, so that a sync would delete the last
+        copy."""
         was_elected = any(term == self.empty_epoch for term, _ in terms)
         return was_elected and is_later_epoch(self.empty_epoch, record.term) and record.contents < Contents.LOST
 

@@ -103,12 +103,12 @@ class Stream:
         return [one for one in interrupted if one.number in message.stuck or one.interruptions > 1]
 
     def take(self, pending: Pending) -> None:
-        """Takes a request out of `unsent`, or one that was never there, into the numbered sequence."""
+        """Take a request out of `unsent`, or one that was never there, into the numbered sequence."""
         self.last_number = pending.number = pending.number or self.last_number + 1
         self.sent[pending.number] = pending
 
     def send(self, fresh: list[Pending]) -> None:
-        """Sends those, which were just taken, and before them whatever is due again."""
+        """Send the `fresh` requests, and before them those that are due again."""
         if not self.leader or not (fresh or self.is_due):
             return
         if self.is_due:
@@ -124,7 +124,8 @@ class Stream:
             self._through = max(self._through, self._previous)
 
     def on_replies(self, message: Replies) -> None:
-        """Replies that overtake the oldest request's reply do not postpone the inquiry about it."""
+        """Handle the leader's replies. Replies that overtake the oldest request's reply do not postpone the inquiry
+        about it."""
         is_oldest = not message.replies or message.replies[0][REPLY_NUMBER] == next(iter(self.sent), 0)
         if is_oldest or not (self.leader and self._env.peers.is_current(self.leader)):
             self._note_progress()
@@ -141,11 +142,11 @@ class Stream:
                 self.is_due, self._held = True, message.idle_ms
 
     def _extend(self, pending: Pending, progress_ms: float) -> None:
-        """A request times out only when it has made no progress for the whole timeout."""
+        """Extend a request's deadline. A request times out only when it has made no progress for the whole timeout."""
         pending.deadline_ms = max(pending.deadline_ms, progress_ms + self._env.limits.timeout_ms)
 
     def tick(self) -> None:
-        """Frames are lost when a connection ends."""
+        """Follow up on unanswered requests, because frames are lost when a connection ends."""
         env = self._env
         if not self.sent or env.now_ms <= self._resend_ms:
             return

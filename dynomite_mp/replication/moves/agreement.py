@@ -19,7 +19,7 @@ from dynomite_mp.replication.moves.ports import NO_EPOCH, Stored
 
 
 def accepting(stored: Stored, message: Prepare | Accept) -> Stored:
-    """The state of an acceptor after a message."""
+    """Return the state of an acceptor after a message."""
     if message.epoch < stored.promised:
         return stored
     if isinstance(message, Prepare):

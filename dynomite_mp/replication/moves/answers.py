@@ -25,7 +25,7 @@ PART_FACTOR: Final = 8  # parts are larger than between replicas, because the so
 
 
 def is_exact(replica: Replica) -> bool:
-    """Whether its datastore is the result of its log, which an elected leader has made."""
+    """Return whether its datastore is the result of its log, which an elected leader has made."""
     role, copy = replica.role, replica.copy
     is_led = (isinstance(role, Leader) and role.is_elected and role.term == copy.log.term) or (
         isinstance(role, Follower) and role.is_matched
@@ -68,7 +68,7 @@ class Answers:
         self._send_due(address)
 
     def on_part(self, address: str, message: PulledPart) -> Pulled | None:
-        """Returns the message that this part completes."""
+        """Return the message that this part completes."""
         receipt, whole = self._bulk.on_part(address, message.shard, known(Part, message.part), self._now_ms)
         self._send(address, PartReceipt(message.shard, receipt))
         return None if whole is None else known(Pulled, unpack(whole))
@@ -107,7 +107,8 @@ class Answers:
                 self._send(address, pulled)
 
     def _read(self, address: str, replica: Replica, pull: Pull) -> Job[Pulled | None]:
-        """The entries behind the pull's position. If they reach the end of the log, also the values at that end."""
+        """Return the entries behind the pull's position. If they reach the end of the log, also the values at that
+        end."""
         log, source = replica.copy.log, replica.source
         term, seq = pull.position or (log.term, log.last)
         if seq > log.last or log.term_at(seq) != term:

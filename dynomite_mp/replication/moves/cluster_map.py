@@ -97,7 +97,7 @@ class ClusterMap(NamedTuple):
 
     @classmethod
     def from_plain(cls, plain: Sequence[Any]) -> Self:
-        """Takes the fields as msgpack or JSON gives them."""
+        """Take the fields as msgpack or JSON gives them."""
         cluster, version, generation, nodes, target, lost, *rest = plain[: len(cls._fields)]
         found = cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
         return found._replace(dead=tuple(found.dead))
@@ -125,7 +125,8 @@ class ClusterMap(NamedTuple):
         return _ids_of(self.nodes + self.target)
 
     def next_peers(self, one: str) -> list[MapNode]:
-        """The other live nodes of that node's datacenter after the next switch. Empty if it is not a member then."""
+        """Return the other live nodes of that node's datacenter after the next switch. Empty if it is not a member
+        then."""
         nodes = self.next_layout.nodes if self.target else {}
         own = nodes.get(one)
         return [node for node in nodes.values() if own and node.dc == own.dc and node.id not in (one, *self.lost)]
@@ -153,7 +154,7 @@ class ClusterMap(NamedTuple):
         return ClusterMap(self.cluster, version, generation, nodes, rate=self.rate, switched_us=self.switched_us)
 
     def recovered(self, dead: Iterable[str]) -> "ClusterMap":
-        """Aborts the change if it has not switched."""
+        """Abort the change if it has not switched."""
         return self.aborted()._replace(dead=tuple(sorted({*dead, *self.lost})))
 
     def switched(self, clock_us: int = 0) -> "ClusterMap":

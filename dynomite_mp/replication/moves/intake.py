@@ -30,12 +30,13 @@ FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the cha
 
 
 def new_record(host: MoveHost) -> bytes:
-    """Each connection stores its own record, so that a full datastore refuses the delayed writes of an earlier one."""
+    """Return a new record for the move. Each connection stores its own record, so that a full datastore refuses the
+    delayed writes of an earlier one."""
     return b"move %d" % host.wall_us()
 
 
 def delete_keys(store: Datastore, record: bytes, cursor: int, rate: int) -> Job[int]:
-    """One page of the keys of its ranges. Returns the next cursor, or 0."""
+    """Delete one page of the keys in the store's ranges. Return the next cursor, or 0."""
     cursor, keys = yield from store.scan(cursor, DELETED_KEYS[rate > 0])
     if keys:
         yield from store.save(record)  # else a delayed deletion could run whenever no move has a record
@@ -44,7 +45,7 @@ def delete_keys(store: Datastore, record: bytes, cursor: int, rate: int) -> Job[
 
 
 def deletion_ms(rate: int) -> float:
-    """The time that the rate demands between two pages of a deletion."""
+    """Return the time that the rate demands between two pages of a deletion."""
     return 1000 * DELETED_KEYS[True] * SCANNED_BYTES / rate if rate else 0.0
 
 
@@ -130,7 +131,8 @@ class Intake:
         return self._store.is_full and not self._store.evicts
 
     def waits_for(self, now_ms: float) -> str:
-        """The copied keys must be on disk before the switch, because they may have been there for years."""
+        """Return what the intake still waits for. The copied keys must be on disk before the switch, because they may
+        have been there for years."""
         if self._is_full and self._sources:
             return FULL
         transfers = [source.transfer for source in self._sources]
@@ -148,7 +150,7 @@ class Intake:
         return next(iter(reasons), "it is copying keys" if is_scanning else "its copy is catching up with new writes")
 
     def positions(self) -> list[tuple[str, Position]] | None:
-        """None unless each copy is exact."""
+        """Return the position of each copy, or None unless all copies are exact."""
         found = []
         for source in self._sources:
             transfer = source.transfer
@@ -167,7 +169,7 @@ class Intake:
                 source.pulled = source.transfer.join(source.pull, answer)
 
     def on_part(self, address: str, shard: str, now_ms: float) -> None:
-        """A source from which bytes arrive is not silent."""
+        """Count a source as responsive when a part of its answer arrives."""
         for source in self._sources:
             if (source.nodes[0].address, source.transfer.shard) == (address, shard) and source.pull is not None:
                 source.sent_ms = source.answered_ms = now_ms
@@ -178,7 +180,7 @@ class Intake:
         self._send(source.nodes[0], pull)
 
     def ask(self, now_ms: float, ends: Mapping[str, Position] | None) -> None:
-        """Sends the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
+        """Send the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
         self._clock_ms = max(self._clock_ms, self._host.wall_us() // 1000)
         for source in self._sources if self._has_begun else ():
             transfer, node = source.transfer, source.nodes[0]
@@ -211,7 +213,7 @@ class Intake:
         return self._take(source, now_ms) if source is not None else None
 
     def _begin(self, now_ms: float) -> Job[None]:
-        """Deletes one page of leftovers. Before the first page, it stores the records."""
+        """Delete one page of leftovers. Before the first page, it stores the records."""
         if not self._leftovers:
             for shard in self._shards:
                 self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
@@ -251,7 +253,7 @@ class Intake:
         source.is_taking = False
 
     def prepare(self, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
-        """Stores the first state of each new log. Raises Interrupted."""
+        """Store the first state of each new log. Raise Interrupted."""
         self.prepared = None
         records = {one.name: next_logs.first_record(paused, self._node.dc, one, homes, flushes) for one in self._shards}
         if (yield from self._store_records(records)) is None and not self._store.evicts:
@@ -261,7 +263,7 @@ class Intake:
         self.prepared = paused.version, homes
 
     def _store_records(self, records: Mapping[str, bytes]) -> Job[bytes | None]:
-        """Returns the move's own record. The connection watches one record at a time, and that one in the end."""
+        """Return the move's own record. The connection watches one record at a time, and that one in the end."""
         for name, record in records.items():
             store = self._host.datastore(name, ())
             yield from store.open()

@@ -47,7 +47,7 @@ OLD_WRITES: Final = "it has writes from before it learned of the last switch; ev
 
 
 def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
-    """The position of each shard, if all nodes have reported theirs and no two differ."""
+    """Return the position of each shard, if all nodes have reported theirs and no two differ."""
     found: dict[str, Position] = {}
     for report in reports.values():
         if report is None or report.positions is None:
@@ -58,7 +58,7 @@ def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position
 
 
 def pause_obstacles(reports: Mapping[str, Report | None]) -> dict[str, str]:
-    """Why the nodes that hold up a pause have not taken its next step, by id."""
+    """Return why the nodes that hold up a pause have not taken its next step, by id."""
     steps: tuple[tuple[Callable[[Report], object], str], ...] = (
         (lambda one: not one.has_failed, "its copy has been interrupted, or its datastore is not connected"),
         (lambda one: one.is_drained, "its clients' requests are not answered yet"),
@@ -79,7 +79,7 @@ def last_positions(reports: Mapping[str, Report | None]) -> dict[str, Position]:
 
 
 def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
-    """The tokens that a complete shard serves in some datacenter. None until all living members are in sync."""
+    """Return the tokens that a complete shard serves in some datacenter. None until all living members are in sync."""
     serving = {one: report for one, report in reports.items() if report is not None and report.is_serving}
     if any(one not in serving and one not in cluster_map.dead for one in cluster_map.voters):
         return None
@@ -154,8 +154,8 @@ class LocalSteps:
             self._host.connect(False)
 
     def note_missed_switch(self, after: ClusterMap, me: str) -> bool:
-        """To be called before that later generation of its map is stored. Returns whether this node may have
-        acknowledged writes since the switch that are to be saved. Raises OSError."""
+        """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
+        may have acknowledged writes since the switch that are to be saved. Raise OSError."""
         is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
         if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
             return False
@@ -167,7 +167,7 @@ class LocalSteps:
         return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
-        """The elections of this node's replicas stop waiting for the nodes that the map calls dead."""
+        """Stop the elections of this node's replicas from waiting for the nodes that the map calls dead."""
         members = [member for one, member in cluster_map.layout.members.items() if one in cluster_map.dead]
         for replica in self._replicas:
             replica.decide(members)
@@ -178,7 +178,7 @@ class LocalSteps:
         self._is_connected, self._job, self._cleaning, self._returning = is_connected, None, None, None
 
     def on_replies(self, replies: Any) -> None:
-        """None starts the job."""
+        """Pass the datastore's replies to the job. None starts the job."""
         if self._job is None:
             return
         try:
@@ -211,7 +211,8 @@ class LocalSteps:
     # ---- acting
 
     def act(self, now_ms: float, reports: Mapping[str, Report | None]) -> None:
-        """`reports` are those of the participants, this node included, on the present map."""
+        """Take this node's next step of the change. `reports` are those of the participants, this node included, on the
+        present map."""
         self._now_ms, cluster_map = now_ms, self._store.stored.map
         if cluster_map is None:
             return
@@ -234,10 +235,12 @@ class LocalSteps:
             self.on_replies(None)
 
     def _note_outdated(self) -> None:
-        """A datastore that has returned to a state from before a change has that change's leftovers again."""
+        """Check for restored leftovers. A datastore that has returned to a state from before a change has that change's
+        leftovers again."""
 
         def look(replica: Replica) -> Job[None]:
-            """The deletion of leftovers ends with that record. A datastore that loses its last writes has it again."""
+            """Look for the move's record. The deletion of leftovers ends with that record. A datastore that loses its
+            last writes has it again."""
             is_gone = yield from replica.copy.datastore.missing([RESERVED + NAME.encode()])
             stored = self._store.stored
             if stored.map is not None and not self.is_active:
@@ -258,7 +261,7 @@ class LocalSteps:
                 copy.may_be_outdated = False
 
     def restrain(self) -> None:
-        """Holds requests and freezes replicas as the map demands. A new log needs this before its first turn."""
+        """Hold requests and freeze replicas as the map demands. A new log needs this before its first turn."""
         self._host.hold(self._store.stored.map is not None and self._store.stored.map.is_paused)
         if self._host.log is not None:
             self._host.log.freeze(self._is_frozen or self._store.stored.old_writes is OldWritesStep.COLLECT)
@@ -305,7 +308,8 @@ class LocalSteps:
         return None
 
     def _prepare(self, intake: Intake, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
-        """A replica's connection that answers afterwards shows that the records are in the datastore that it wrote."""
+        """Prepare the new logs. A replica's connection that answers afterwards shows that the records are in the
+        datastore that it wrote."""
 
         def check(replica: Replica, unchecked: set[str]) -> Job[None]:
             yield from replica.copy.datastore.pause()
@@ -365,7 +369,7 @@ class LocalSteps:
         return None
 
     def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
-        """The tokens of the leftovers that no complete shard has. None: that is not known yet."""
+        """Return the tokens of the leftovers that no complete shard has. None: that is not known yet."""
         stored, served = self._store.stored, served_ranges(cluster_map, reports)
         return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
 
@@ -397,12 +401,13 @@ class LocalSteps:
             log.info("this node has deleted the keys and logs that it no longer needs")
 
     def _has_new_data_dir(self, cluster_map: ClusterMap) -> bool:
-        """It has left the shards of its file without a switch, so `held` does not name its datastore's leftovers."""
+        """Return whether the data directory is new. The node has then left the shards of its file without a switch, so
+        `held` does not name its datastore's leftovers."""
         stored = self._store.stored
         return not stored.held and any(map(is_configured, self.former_shards(cluster_map, stored.id)))
 
     def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
-        """Those that have files at this node and are not in that map."""
+        """Return the shards that have files at this node and are not in that map."""
         layout = cluster_map.layout
         current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
         return [name for name in self._host.shards_on_disk() if name not in current]
@@ -461,7 +466,8 @@ class LocalSteps:
         return [*own, *copies]
 
     def _waits_for(self, cluster_map: ClusterMap) -> str:
-        """A pause is short only if every log is nearly up to date, and the future peers are connected."""
+        """Return what this node waits for before a pause. A pause is short only if every log is nearly up to date, and
+        the future peers are connected."""
         if self._intake is None:
             return self._store_trouble or self._trouble or "it is about to copy keys"
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]

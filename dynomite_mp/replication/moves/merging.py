@@ -123,7 +123,8 @@ class Merger:
 
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
-    """Older values go underneath the shard's writes only if it knows all of those. Otherwise its keys stay."""
+    """Build the merge request for an entry. Older values go underneath the shard's writes only if it knows all of
+    those. Otherwise its keys stay."""
     _, number, operations, present = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:

@@ -173,14 +173,15 @@ class OldWrites:
             yield from self._store.pause()
 
     def _add_flush(self, timestamp: int) -> None:
-        """It does not name the keys that it has kept here. The leader finds the later ones in its own log."""
+        """Add a flush to the writes to save. It does not name the keys that it has kept here. The leader finds the
+        later ones in its own log."""
         if (rules := self._store.flush_rules) and timestamp > max(self._map.switched_us, self._flushed_us):
             origin, self._flushed_us = _origin_of(self._host.nonce()), timestamp
             flush = origin, 1, timestamp, None, [rules.flush_except(())], AT_QUORUM
             self._file.append([pack((origin, 1, [flush], {}))])
 
     def _survives(self, key: bytes, timestamp: int) -> bool:
-        """Whether a write at that time counts after the flushes in the file."""
+        """Return whether a write at that time counts after the flushes in the file."""
         rules = self._store.flush_rules
         return rules is None or timestamp >= self._flushed_us or rules.outlives_flush(key)
 

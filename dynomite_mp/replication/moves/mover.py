@@ -91,7 +91,7 @@ class Mover:
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
         self._misplacing: set[str] = set()  # the addresses of peers with keys that list this node in another rack
-        self._unlisted: dict[str, float] = {}  # when nodes with keys that its seeds lack last listed it, by id
+        self._unlisted: dict[str, float] = {}  # when nodes with keys that its seeds omit last listed it, by id
         self._unanswered: set[str] = set()  # the addresses of peers that have not reported on their connection
         self.was_removed = False
         self.last_pause = ""
@@ -144,15 +144,16 @@ class Mover:
 
     @property
     def omitted(self) -> list[str]:
-        """Without a map: the ids of running nodes that its seeds lack, if they could serve its keys without it."""
+        """Without a map: the ids of running nodes that its seeds omit, if they could serve its keys without it."""
         if not self._unlisted or self.map.version:
             return []
         running = [one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS]
         return outnumbering(self._configured.layout, self._local.dc, running)
 
     def _note_excluding(self) -> None:
-        """Nothing fills a rack that was added only to its own nodes' seeds. Once a peer lists the rack, and that peer's
-        datacenter has its leaders, the log keeps reads away until the rack has all keys."""
+        """Note the peers that exclude this node. Nothing syncs a rack that was added only to its own nodes' seeds. Once
+        a peer lists the rack, and that peer's datacenter has its leaders, the log keeps reads away until the rack has
+        all keys."""
         if self.store.stored.pinned or self.map.version:
             # A node with keys gives way only if most peers have another rack at its address, as after a typing error.
             misplacing = set() if self.map.version else self._misplacing & self._configured.ids.keys()
@@ -193,7 +194,7 @@ class Mover:
         return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if is_waiting else IDLE_TICK_MS
 
     def hears(self, one: str) -> bool:
-        """During a change."""
+        """Return whether a node has been heard recently during a change."""
         return one == self.id or self._now_ms < self._heard_ms.get(one, -math.inf) + self._patience_ms
 
     @property
@@ -204,7 +205,7 @@ class Mover:
         return [one for one in others if max(self._heard_ms.get(one, -math.inf), self._since_ms) < since_ms]
 
     def pause_obstacles(self) -> dict[str, str]:
-        """In a pause: why nodes hold it up, by id."""
+        """Return why nodes hold up the current pause, by id."""
         heard = {one: report if self.hears(one) else None for one, report in self._participants_reports().items()}
         return pause_obstacles(heard)
 
@@ -240,24 +241,24 @@ class Mover:
             self.send(address, message)
 
     def _address_of(self, envelope: Envelope) -> str:
-        """Without a map, two nodes may know a third by different addresses, and that one only as a wildcard."""
+        """Return the sender's address. Without a map, peers may disagree on it, and it may know only a wildcard."""
         known = self.map.layout.nodes.get(envelope.sender) if self.map.version or not self._contacts else None
         return known.address if known and not (envelope.address and self.map.version) else envelope.address
 
     # ---- events
 
     def on_link(self, address: str) -> None:
-        """A connection to that node is up."""
+        """Send a report to a node whose connection has come up."""
         self._unanswered.add(address)
         self.send(address, self._report()._replace(wants_answer=True))
 
     def order(self, wanted: ClusterMap | None) -> None:
-        """It proposes this map until its version is decided, in whichever way. None ends that."""
+        """Propose this map until its version is decided, in whichever way. None ends that."""
         self._ordered, self._dead = wanted, ()
 
     def declare_lost(self, dead: Collection[str]) -> None:
-        """Ends the change without these nodes. A switch that they may have decided is completed, and any other change
-        is aborted. `order(None)` withdraws this."""
+        """End the change without these nodes. A switch that they may have decided is completed, and any other change is
+        aborted. `order(None)` withdraws this."""
         self._dead, self._proposal, self._propose_ms = dead, None, -math.inf
 
     def on_frame(self, frame: bytes) -> None:
@@ -331,7 +332,7 @@ class Mover:
             self.steps.on_answer(message)
 
     def _learn(self, told: ClusterMap, target: str) -> None:
-        """Takes a later map, and the id that the map has for this node's address."""
+        """Take a later map, and the id that the map has for this node's address."""
         before, stored, was_member = self.map, self.store.stored, self.is_member
         if not told.version or told.version < before.version:
             return
@@ -406,7 +407,7 @@ class Mover:
             return IDLE_TICK_MS * 0.9
         if self.map.version:
             return IDLE_REPORT_MS
-        # A peer whose seeds lack this node may have no address to answer to, and gives way only while it is told.
+        # A peer whose seeds omit this node may have no address to answer to, and gives way only while it is told.
         is_ignored = self._host.log is not None and not self._unanswered.isdisjoint(self.map.ids)
         return IDLE_TICK_MS * 0.9 if is_ignored else math.inf
 
@@ -494,6 +495,6 @@ def described(cluster_map: ClusterMap) -> str:
 
 
 def _can_fill(status: Status) -> bool:
-    """A shard of another datacenter starts to fill only when this leader has named its origin, and has its keys."""
+    """Return whether a remote shard can sync from this leader, which must have its keys and a named origin."""
     remote = None if status.remote is None else known(RemoteStatus, status.remote)
     return status.role is Role.LEADER and (remote is None or (bool(remote.origin) and not remote.is_filling))

@@ -37,7 +37,8 @@ REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a
 
 
 def is_settled(replica: Replica, lost: Collection[str]) -> bool:
-    """Whether the other datacenters have all its writes, merged ones included, if it leads. `lost` are members."""
+    """Return whether the other datacenters have all its writes, merged ones included, if it leads. `lost` are
+    members."""
     if not is_exact(replica) or replica.status().leader in lost:
         return False
     if not isinstance(leader := replica.role, Leader):
@@ -46,12 +47,13 @@ def is_settled(replica: Replica, lost: Collection[str]) -> bool:
 
 
 def _follows(leader: Leader, shipper: Shipper) -> bool:
-    """Whether that shard lacks only what the log sends. The next logs cannot supply a lost datacenter's writes."""
+    """Return whether that shard is missing only what the log sends. The next logs cannot supply a lost datacenter's
+    writes."""
     return shipper.is_current and leader.exchange is not None and leader.exchange.catch_up.has_supplied(shipper)
 
 
 def lagging(leader: Leader, lost: Collection[str], most_ms: float) -> str:
-    """A follower or a datacenter that would need long to catch up, or nothing."""
+    """Return a follower or a datacenter that would need long to catch up, or nothing."""
     followers = (member for member, _, lag_ms in leader.lags() if member not in lost and lag_ms > most_ms)
     shippers = _shippers(leader, lost)
     remote = (one for one in shippers if not _follows(leader, one) or one.lag().age_ms > REMOTE_LAGS * most_ms)
@@ -65,7 +67,8 @@ def _shippers(leader: Leader, lost: Collection[str]) -> list[Shipper]:
 
 
 def latest_homes(origins: Iterable[dict[int, int]]) -> dict[int, int]:
-    """The latest move of each rule's home, whichever shard has made it. The keys are the checksums of the rules."""
+    """Return the latest move of each rule's home, whichever shard has made it. The keys are the checksums of the
+    rules."""
     found: dict[int, int] = {}
     for origin, move in (item for one in origins for item in one.items()):
         rule = origin % (1 << LOG_BITS)
@@ -91,14 +94,15 @@ def _log_id(cluster_map: ClusterMap) -> int:
 
 
 def empty_record(cluster_map: ClusterMap) -> bytes:
-    """Stored before the copy. If the datastore loses the first record, its keys are then not of unknown origin."""
+    """Return the record to store before the copy. If the datastore loses the first record, its keys are then not of
+    unknown origin."""
     return Record(FORMAT, _log_id(cluster_map), 0, 0, 0, (), Contents.LOST, {}, {}, Remains.PART).stored()
 
 
 def first_record(
     cluster_map: ClusterMap, datacenter: str, shard: Shard, homes: dict[int, int], flushes: dict[int, int]
 ) -> bytes:
-    """A shard has run a delayed flush if all former shards of its keys have."""
+    """Return the first record of a new log. A shard has run a delayed flush if all former shards of its keys have."""
     term, log_id = cluster_map.version, _log_id(cluster_map)
     origins = {
         origin_of(RemoteShard(name, other).place, log_id, {}): term << SEQ_BITS | 1
@@ -115,7 +119,8 @@ def first_record(
 
 
 def holding_of(cluster_map: ClusterMap, datacenter: str, replica: Replica) -> Holding:
-    """Only the first record, and a copy of keys that had it, give a position in the logs that the switch has begun."""
+    """Return what a replica holds after a switch. Only the first record, and a copy of keys that had it, give a
+    position in the logs that the switch has begun."""
     origins, own = replica.copy.origins, RemoteShard(datacenter, replica.shard).place
     log_id = _log_id(cluster_map._replace(next_generation=cluster_map.generation))
     positions = remote_origins(origins).items()
@@ -132,8 +137,8 @@ def last_clock(replicas: Iterable[Replica]) -> int:
 
 
 def has_met_others(replica: Replica) -> bool:
-    """Whether its log has committed with another rack, or followed another datacenter. A new disk can begin a log
-    alone, which shows nothing about its keys."""
+    """Return whether its log has committed with another rack, or followed another datacenter. A new disk can begin a
+    log alone, which shows nothing about its keys."""
     if replica.copy.ballot.log_id and len(replica.shard.members) > 1:
         return True
     entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
@@ -141,7 +146,8 @@ def has_met_others(replica: Replica) -> bool:
 
 
 def missed_ballot() -> bytes:
-    """Of a replica that has missed the switch. Its floor says that its keys are old, and not of another cluster."""
+    """Return the ballot of a replica that has missed the switch. Its floor says that its keys are old, and not of
+    another cluster."""
     return Ballot(floor=MISSED_SWITCH).stored()
 
 

@@ -13,7 +13,7 @@ from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes,
 
 
 def rings_of(layout: Layout) -> dict[str, int]:
-    """Checksums of how each datacenter is divided into shards, and each rack among its nodes."""
+    """Return checksums of how each datacenter is divided into shards, and each rack among its nodes."""
     parts: dict[str, list[object]] = {name: [one.ranges for one in own] for name, own in layout.shards.items()}
     for node in sorted(layout.nodes.values(), key=lambda one: layout.ranges_of(one.id)):
         parts.setdefault(f"{node.dc}/{node.rack}", []).append(layout.ranges_of(node.id))
@@ -21,7 +21,7 @@ def rings_of(layout: Layout) -> dict[str, int]:
 
 
 def differing(own: Mapping[str, int], theirs: Mapping[str, int]) -> list[str]:
-    """The datacenters and racks that both know, and divide differently."""
+    """Return the datacenters and racks that both know, and divide differently."""
     return [name for name, ring in theirs.items() if own.get(name, ring) != ring]
 
 

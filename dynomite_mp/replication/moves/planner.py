@@ -30,7 +30,7 @@ class Changes(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a text such as `add=10.0.0.7:8101,remove=dc1/rack2`. Raises TopologyError."""
+        """Read a text such as `add=10.0.0.7:8101,remove=dc1/rack2`. Raise TopologyError."""
         lists: dict[str, list[str]] = {"add": [], "remove": [], "lost": []}
         rebalance, rate = False, DEFAULT_RATE
         for part in text.split(","):
@@ -50,7 +50,7 @@ class Changes(NamedTuple):
 
 
 def selected(nodes: Nodes, names: Iterable[str]) -> list[MapNode]:
-    """Raises TopologyError for a name that no node has."""
+    """Return the named nodes. Raise TopologyError for a name that no node has."""
     found: dict[MapNode, None] = {}
     for name in names:
         named = [node for node in nodes if name in (node.address, f"{node.dc}/{node.rack}", node.dc)]
@@ -62,7 +62,7 @@ def selected(nodes: Nodes, names: Iterable[str]) -> list[MapNode]:
 
 
 def check_copies(current: ClusterMap, lost: Collection[MapNode], target: Nodes) -> None:
-    """Raises TopologyError if some keys that the change needs are only on lost nodes."""
+    """Raise TopologyError if some keys that the change needs are only on lost nodes."""
     layout, members = current.layout, {current.layout.members[node.id] for node in lost}
     living = {node.dc for node in current.nodes if node not in lost}
     for name, shards in layout.shards.items():
@@ -78,7 +78,8 @@ def check_copies(current: ClusterMap, lost: Collection[MapNode], target: Nodes) 
 def target_of(
     nodes: Nodes, added: Sequence[MapNode], removed: Collection[MapNode], space: int, *, rebalance: bool
 ) -> Nodes:
-    """`added` have no tokens yet. `space` is the number of results that the hash function has."""
+    """Return the nodes and their tokens after a change. `added` have no tokens yet. `space` is the number of results
+    that the hash function has."""
     places = sorted({(node.dc, node.rack) for node in (*nodes, *added)})
     changed = [one for one in places if rebalance or any((node.dc, node.rack) == one for node in (*added, *removed))]
     done = [[node for node in nodes if (node.dc, node.rack) == one] for one in places if one not in changed]
@@ -110,7 +111,7 @@ def _owned(rack: Sequence[MapNode]) -> dict[str, Ranges]:
 
 
 def _with_tokens_of(model: Sequence[MapNode], rack: Sequence[MapNode], owned: Mapping[str, Ranges]) -> list[MapNode]:
-    """Each node takes the tokens of the model's node with which it has the most in common."""
+    """Give each node the tokens of the model's node with which it has the most in common."""
     theirs = _owned(model)
     pairs = [(node, other) for node in rack for other in sorted(model, key=lambda one: one.tokens)]
 
@@ -145,7 +146,8 @@ def _balanced(shares: Sequence[Ranges], space: int) -> list[Ranges]:
 
 
 def _cut(share: Ranges, quota: int) -> Ranges:
-    """The part that stays. The smallest ranges go first, so that the number of ranges grows slowly."""
+    """Return the part of a node's share that stays. The smallest ranges go first, so that the number of ranges grows
+    slowly."""
     kept: list[Range] = []
     for first, last in sorted(share, key=lambda one: one[FIRST] - one[LAST]):
         if (room := quota - width(kept)) > 0:
@@ -154,11 +156,12 @@ def _cut(share: Ranges, quota: int) -> Ranges:
 
 
 def _tokens(share: Ranges, space: int) -> tuple[int, ...]:
-    """The owner of the lowest token also owns all above the highest."""
+    """Return the tokens that give a node these ranges. The owner of the lowest token also owns all above the
+    highest."""
     ends = [last for _, last in share]
     return tuple(ends[:-1] if len(ends) > 1 and share[0][FIRST] == 0 and ends[-1] == space - 1 else ends)
 
 
 def share_of(ranges: Ranges, space: int) -> float:
-    """The part of the keys of database 0 that these tokens have."""
+    """Return the part of the keys of database 0 that these tokens have."""
     return width(common(ranges, ((0, min(space - 1, LARGEST_TOKEN)),))) / space

@@ -67,7 +67,7 @@ class Stored:
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Raises ValueError."""
+        """Decode the stored state. Raise ValueError."""
         try:
             fields = json.loads(content)
             if fields["format"] not in (1, FORMAT):
@@ -96,7 +96,7 @@ class MapStore:
         self._has_failed = False
 
     def save(self, stored: Stored) -> bool:
-        """Returns whether it is in force now."""
+        """Store the state, and return whether it is in force now."""
         try:
             if stored != self.stored:
                 self._write(stored)
@@ -120,33 +120,35 @@ class MoveHost(Protocol):
     def nonce(self) -> int: ...
 
     def send(self, address: str, frame: bytes) -> None:
-        """Best effort."""
+        """Send a frame to a node, with no guarantee of delivery."""
 
     def unconnected(self) -> str:
-        """The address of one of ClusterMap.next_peers that the node has yet to connect to, or an empty string."""
+        """Return the address of one of ClusterMap.next_peers that the node has yet to connect to, or an empty
+        string."""
 
     def follow(self) -> None:
-        """The node's role, its nodes or their generation have changed. Routes by the map, and starts its logs."""
+        """Route by the map and start its logs, after the node's role, its nodes or their generation have changed."""
 
     def hold(self, is_held: bool) -> None:
-        """While it is held, the node passes on no request with a key."""
+        """Hold or release all requests that have a key."""
 
     def has_requests(self) -> bool:
-        """Whether a request that was passed on is still outside the log: on its way there, or without it unanswered."""
+        """Return whether a request that was passed on is still outside the log: on its way there, or without it
+        unanswered."""
 
     def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:
-        """It stores its record under that name, and uses the connection of `exchange`."""
+        """Return a datastore that stores its record under that name, and uses the connection of `exchange`."""
 
     def connect(self, is_wanted: bool) -> None:
-        """Keeps one more connection to the datastore open. Mover.on_datastore hears of it."""
+        """Keep one more connection to the datastore open. Mover.on_datastore hears of it."""
 
     def exchange(self, exchange: Exchange) -> None: ...
     def disk(self, shard: str) -> Disk: ...
     def shards_on_disk(self) -> Sequence[str]: ...
 
     def forget(self, shards: Sequence[str]) -> Exchange:
-        """The requests that delete the records of these shards."""
+        """Return the requests that delete the records of these shards."""
 
     def remove_files(self, shards: Sequence[str]) -> None: ...

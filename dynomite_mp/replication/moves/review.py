@@ -37,7 +37,7 @@ def places_of(cluster_map: ClusterMap) -> int:
 def reviewed(
     current: ClusterMap, changes: Changes, facts: Mapping[str, Facts], homes: Collection[str], space: int, nonce: int
 ) -> ClusterMap | None:
-    """The map that begins the change; None: nothing would change. Raises TopologyError.
+    """Return the map that begins the change; None: nothing would change. Raise TopologyError.
 
     `facts` are by address, of all nodes that have answered. `homes` are the datacenters that are a home.
     """
@@ -64,7 +64,8 @@ def reviewed(
 
 
 def _check_datastores(facts: Mapping[str, Facts]) -> None:
-    """A node deletes the keys that it does not own, so in a shared datastore it would delete those of another node."""
+    """Refuse shared datastores. A node deletes the keys that it does not own, so in a shared datastore it would delete
+    those of another node."""
     users: dict[tuple[str, ...], str] = {}
     for address, own in facts.items():
         if own.datastore_ids and (other := users.setdefault(tuple(own.datastore_ids), address)) != address:
@@ -72,7 +73,7 @@ def _check_datastores(facts: Mapping[str, Facts]) -> None:
 
 
 def _check_databases(target: Collection[MapNode], facts: Mapping[str, Facts]) -> None:
-    """A datastore may lack only databases that have no keys in the cluster."""
+    """Check that each datastore has all databases in which the cluster has keys."""
     last = max((own.last_database for own in facts.values()), default=0)
     for node in target:
         if node.address in facts and 0 < facts[node.address].missing_database <= last:
@@ -127,7 +128,8 @@ def _check_node(
 
 
 def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str, Facts], space: int) -> dict[str, Any]:
-    """The sizes are estimates, which assume that each node's keys are spread evenly over its tokens."""
+    """Describe a planned change. The sizes are estimates, which assume that each node's keys are spread evenly over its
+    tokens."""
     before, after = current.layout, layout_of(wanted.target, 0) if wanted else current.layout
     racks: dict[tuple[str, str], list[Facts]] = {}
     for node in (one for one in current.nodes if one.address in facts):
@@ -175,7 +177,7 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
 
 
 def _estimated(ranges: Ranges, sources: Collection[tuple[Ranges, Facts]], space: int) -> tuple[int, int]:
-    """The keys and bytes of these tokens, from the nodes of one rack."""
+    """Return the keys and bytes of these tokens, from the nodes of one rack."""
     keys = size_bytes = 0.0
     for owned, own in sources:
         if part := share_of(common(ranges, owned), space):

@@ -42,13 +42,13 @@ def status_of(mover: Mover) -> dict[str, Any]:
 
 
 def _last_copies(mover: Mover) -> dict[str, Report]:
-    """The former owners that keep keys which their new shard has lost, by address."""
+    """Return the former owners that keep keys which their new shard has lost, by address."""
     reports = {node.address: mover.reports.get(one) for one, node in mover.map.participants.items()} | mover.outsiders
     return {one: own for one in sorted(reports) if (own := reports[one]) is not None and own.has_last_copies}
 
 
 def _unreachable(mover: Mover) -> list[str]:
-    """The addresses of the nodes that keep a change from ending, because they do not answer."""
+    """Return the addresses of the nodes that keep a change from ending, because they do not answer."""
     absent = mover.unreachable if state_of(mover) != "stable" else ()
     return sorted(mover.map.participants[one].address for one in absent)
 

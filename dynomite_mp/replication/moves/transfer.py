@@ -75,21 +75,21 @@ class Transfer:
         )  # fmt: skip
 
     def join(self, pull: Pull, part: Pulled) -> Pulled | None:
-        """Returns the whole answer with its last part."""
+        """Return the whole answer with its last part."""
         pulled = self.pager.join(part)
         if pulled is not None and pulled.writes is not None and pull.cursor is not None:
             self.pager.resize(pulled.writes, *self._limits)
         return pulled
 
     def pull_after(self, pull: Pull, pulled: Pulled, number: int) -> Pull | None:
-        """The pull for the next page, which the replica can read while `pulled` is being taken. There is none if
+        """Return the pull for the next page, which the replica can read while `pulled` is being taken. There is none if
         dirty keys wait, so that they get their turn."""
         if pull.cursor is None or pulled.cursor is None or pulled.writes is None or self.dirty or self.trouble:
             return None
         return self.pull(number, wants_page=True)._replace(position=pulled.position, cursor=pulled.cursor)
 
     def take(self, store: Datastore, record: bytes, pull: Pull, pulled: Pulled) -> Job[None]:
-        """Raises Interrupted."""
+        """Apply the answer to a pull. Raise Interrupted."""
         if pulled.is_void or (self._cursor and pulled.position and pulled.connection != self._connection):
             raise Interrupted("its source has restarted or synced")
         if pulled.position is None:
@@ -119,7 +119,8 @@ class Transfer:
         self.pager.note_refused(refused, refusal, were_portable=are_portable)
 
     def _own_flush(self, write: Write) -> list[Write]:
-        """For a write without keys. A database from 1 up has one token, so the copy has all of it or nothing.
+        """Return the copy's part of a write without keys. A database from 1 up has one token, so the copy has all of it
+        or nothing.
 
         A transaction or a script logs the command as its client has spelled it. Raises Interrupted."""
         kind, database, _, command, *_ = write

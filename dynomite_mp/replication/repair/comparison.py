@@ -52,7 +52,7 @@ class TokenRanges:
 
     @classmethod
     def owned(cls, circle: Continuum, place: int) -> "TokenRanges":
-        """What a rack's node owns."""
+        """Return the token ranges that a rack's node owns."""
         pairs: list[tuple[int, int]] = []
         for after, upto in circle.ranges_of(place):
             if after < upto:
@@ -65,7 +65,7 @@ class TokenRanges:
 
     @classmethod
     def plain(cls, pairs: Iterable[Sequence[int]]) -> "TokenRanges":
-        """The inverse of `pairs` as lists in a message."""
+        """Build token ranges from `pairs` as a message has them."""
         return cls(tuple(sorted((int(first), int(last)) for first, last in pairs)))
 
     def __and__(self, other: "TokenRanges") -> "TokenRanges":
@@ -96,7 +96,7 @@ class KeyState:
     expires_ms: int = NEVER_MS
 
     def equals(self, other: "KeyState") -> bool:
-        """Whether a client sees the same, now and as time goes on."""
+        """Return whether a client sees the same, now and as time goes on."""
         if self.digest != other.digest:
             return False
         if self.expires_ms < 0 or other.expires_ms < 0:
@@ -105,7 +105,7 @@ class KeyState:
 
 
 def are_equal(replicas: Iterable[KeyState]) -> bool:
-    """Whether a client sees the same at all of them, but for what a datastore has evicted."""
+    """Return whether a client sees the same at all of them, but for what a datastore has evicted."""
     first, *others = [state for state in replicas if state.expires_ms != EVICTED_MS] or (KeyState(),)
     return all(first.equals(other) for other in others)
 
@@ -128,7 +128,7 @@ class HashTree:
         self.keys += 1
 
     def level(self, number: int) -> list[int]:
-        """The nodes of a level: 0 is the root alone, LEVELS the leaves."""
+        """Return the nodes of a level: 0 is the root alone, LEVELS the leaves."""
         if not self._levels:
             self._levels = [self._leaves]
             while len(self._levels[0]) > 1:
@@ -140,7 +140,7 @@ class HashTree:
         return self.level(0)[0]
 
     def children(self, level: int, places: Sequence[int]) -> list[int]:
-        """The nodes below those of a level, in their order; of [root] with LEVELS == 0 nothing."""
+        """Return the nodes below those of a level, in their order; of [root] with LEVELS == 0 nothing."""
         below = self.level(level + 1)
         return [node for place in places for node in below[place * FANOUT : (place + 1) * FANOUT]]
 
@@ -177,7 +177,7 @@ class Descent:
         return self.places if self.level == LEVELS else []
 
     def take(self, theirs: Sequence[int]) -> None:
-        """The other tree's children of `places`."""
+        """Compare the other tree's children of `places` with this tree's."""
         ours = self._tree.children(self.level, self.places)
         if len(theirs) != len(ours):
             raise ValueError(f"{len(theirs)} nodes of a tree where {len(ours)} were asked for")
@@ -208,7 +208,8 @@ def _agreeing(state: KeyState, others: Iterable[KeyState]) -> int:
 
 
 def differing_keys(ours: Mapping[bytes, KeyState], theirs: Mapping[bytes, KeyState]) -> list[bytes]:
-    """Keys of which two replicas show a client something different; a key that one lacks is absent there."""
+    """Return keys of which two replicas show a client something different; a key that one is missing is absent
+    there."""
     absent = KeyState()
     return sorted(
         key for key in ours.keys() | theirs.keys() if not ours.get(key, absent).equals(theirs.get(key, absent))
