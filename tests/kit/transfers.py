@@ -94,6 +94,7 @@ class Command:
         self.statuses, self.said, self.peak_bytes = [], [], 0
         self._reader = threading.Thread(target=self._read)
         self._reader.start()
+        threading.Thread(target=self._measure).start()
 
     def _read(self):
         for line in self.process.stderr:
@@ -101,8 +102,13 @@ class Command:
                 self.statuses.append(json.loads(line))
             else:
                 self.said.append(line)
+
+    def _measure(self):
+        """A short command may end before it prints any progress."""
+        while self._reader.is_alive():
             with contextlib.suppress(OSError, IndexError), open(f"/proc/{self.process.pid}/status") as status:
                 self.peak_bytes = int(status.read().partition("VmHWM:")[2].split()[0]) * 1024
+            self._reader.join(0.02)
 
     def wait_for(self, phase, condition=lambda status: True, timeout_s=60):
         """Wait for a new progress report of this phase."""

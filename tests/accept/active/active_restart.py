@@ -21,6 +21,7 @@ from tests.kit.scenarios.full_load import wait_idle
 
 TOPIC = "active"
 TITLE = "what a datacenter has acknowledged stays there while another one loses a node"
+ALONE = True  # the datacenters must merge the whole load within IDLE_WITHIN_S
 LAYOUT = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o", "r2": "o"}}
 CLIENTS = 4  # at each node of the second datacenter
 PAUSE_S, BEFORE_S, AFTER_S, IDLE_WITHIN_S = 0.01, 2.0, 5.0, 30.0
