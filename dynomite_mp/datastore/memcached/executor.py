@@ -184,14 +184,9 @@ class MemcacheExecutor:
         return executed
 
     def _run_part(
-        self,
-        works: Sequence[Work],
-        record: bytes | None,
-        executed: Executed,
-        clock_ms: Callable[[], int],
-        *,
-        is_last: bool,
-    ) -> Job[None]:
+        self, works: Sequence[Work], record: bytes | None, executed: Executed, clock_ms: Callable[[], int],
+        *, is_last: bool,
+    ) -> Job[None]:  # fmt: skip
         """Run works among which there is no flush."""
         refused: list[tuple[Work, bytes]] = []
         outdated: dict[bytes, Work] = {}  # the last work that has written each outdated item
@@ -239,14 +234,17 @@ class MemcacheExecutor:
         if flags:
             yield from self._transactions.read(flags)
         if outdated:
-            yield from self._transactions.write([text_of(deletion(key)) for key in outdated], None, is_last=is_last)
-            for key, work in outdated.items():
-                work.writes = [*work.writes, miss(key)]
-                executed.keys.add(key)
+            yield from self._delete_outdated(outdated, executed, is_last=is_last)
         if now_ms - sent_ms > 1000 * CLOCK_NOISE_S:
             yield from self._correct_deadlines(works, now_ms, is_last=is_last)
         if refused:
             yield from self._offer_items(refused, executed, now_ms)
+
+    def _delete_outdated(self, outdated: dict[bytes, Work], executed: Executed, *, is_last: bool) -> Job[None]:
+        yield from self._transactions.write([text_of(deletion(key)) for key in outdated], None, is_last=is_last)
+        for key, work in outdated.items():
+            work.writes = [*work.writes, miss(key)]
+            executed.keys.add(key)
 
     def _correct_deadlines(self, works: Sequence[Work], now_ms: int, *, is_last: bool) -> Job[None]:
         """Repeat the effects of a late transaction. memcached has counted their seconds from the execution."""
