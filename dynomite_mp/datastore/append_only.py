@@ -41,6 +41,8 @@ from dynomite_mp.datastore.append_only_sample import SAMPLE, has_gap, has_writes
 from dynomite_mp.datastore.position_chain import PositionChain
 from dynomite_mp.datastore.redis.append_only_scan import find_hpersists, scan_commands
 from dynomite_mp.errors import StoreError
+from dynomite_mp.protocol.redis.replies import elements_of, text_of
+from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import RdbReader, crc64
 
 log = logging.getLogger("dynomite_mp.supervisor")
@@ -129,10 +131,8 @@ def protect_persisted_fields(directory: Path) -> None:
 
 
 def _extension(hpersist: bytes) -> bytes:
-    count, _, _, length, rest = hpersist.split(b"\r\n", 4)
-    key_end, deadline = int(length[1:]) + 2, b"%d" % DISTANT_MS
-    head = b"*%d\r\n$10\r\nHPEXPIREAT\r\n%b\r\n%b" % (int(count[1:]) + 2, length, rest[:key_end])
-    return b"%b$%d\r\n%b\r\n$2\r\nXX\r\n%b" % (head, len(deadline), deadline, rest[key_end:])
+    _, key, *fields = map(text_of, elements_of(hpersist))
+    return request(b"HPEXPIREAT", key, DISTANT_MS, b"XX", *fields)
 
 
 def _with_commands(content: memoryview, added: list[tuple[int, bytes]]) -> Iterator[bytes]:

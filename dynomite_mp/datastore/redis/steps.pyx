@@ -14,9 +14,10 @@ from dynomite_mp.protocol.redis.request_writer cimport put_array, put_bulk, put_
 from dynomite_mp.protocol.redis.resp cimport next_reply
 
 from dynomite_mp.protocol.redis.databases import NAME_MARK
+from dynomite_mp.protocol.redis.request_writer import request_of
 
 cdef Py_ssize_t HEAD_BYTES = len(NAME_MARK) + 2
-cdef list SELECTS = [b"*2\r\n$6\r\nSELECT\r\n$%d\r\n%d\r\n" % (len(str(number)), number) for number in range(16)]
+cdef list SELECTS = [request_of((b"SELECT", number)) for number in range(16)]
 cdef Buf DRAFT                      # the command that is being built
 
 

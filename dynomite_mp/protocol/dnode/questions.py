@@ -9,6 +9,8 @@ These requests are always RESP, even in a memcached cluster.
 from typing import Final
 
 from dynomite_mp.errors import ProtocolError
+from dynomite_mp.protocol.redis.replies import encode_reply
+from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.requests import request
 
 ALL_NODES: Final = "*"
@@ -34,7 +36,7 @@ def hear(broadcast: bytes) -> bytes:
 
 def answer_of(answer: bytes) -> bytes:
     """The reply that carries an answer."""
-    return b"$%d\r\n%b\r\n" % (len(answer), answer)
+    return encode_reply(answer, 2)
 
 
 def call_answered(reply: bytes) -> bytes:
@@ -60,14 +62,17 @@ def about_mode(report: bytes) -> bytes:
 
 
 def move_request(frame: bytes, part_bytes: int) -> bytes:
-    """A frame about the cluster map, cut into parts as by `log_request`."""
-    if len(frame) <= part_bytes:  # a page of a copy is copied only once
-        return b"".join((b"*3\r\n$4\r\nDYNO\r\n$4\r\nMOVE\r\n$%d\r\n" % len(frame), frame, b"\r\n"))
-    return request(b"DYNO", b"MOVE", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
+    """Build the request that carries a frame about the cluster map."""
+    return _in_parts(b"MOVE", frame, part_bytes)
 
 
 def log_request(frame: bytes, part_bytes: int) -> bytes:
-    """A frame of the replication log as a request. A node of 0.3.0 refuses a part above max_value_bytes."""
+    """Build the request that carries a frame of the replication log."""
+    return _in_parts(b"LOG", frame, part_bytes)
+
+
+def _in_parts(verb: bytes, frame: bytes, part_bytes: int) -> bytes:
+    """Split a large frame, because a node of 0.3.0 refuses a part above max_value_bytes."""
     if len(frame) <= part_bytes:
-        return b"*3\r\n$4\r\nDYNO\r\n$3\r\nLOG\r\n$%d\r\n%b\r\n" % (len(frame), frame)
-    return request(b"DYNO", b"LOG", *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))
+        return request_of((b"DYNO", verb, frame))
+    return request(b"DYNO", verb, *(frame[at : at + part_bytes] for at in range(0, len(frame), part_bytes)))

@@ -12,6 +12,7 @@ from dynomite_mp.protocol.command_lookup cimport CommandRow, command_row
 
 cdef enum:
     HEAD_ROOM = 32             # more than "*9223372036854775807\r\n" and the NUL of snprintf
+    LARGE_WORD_BYTES = 4096
 
 
 cdef int put_count(Buf* out, char kind, size_t count) noexcept nogil:
@@ -63,12 +64,18 @@ def request_of(args):
     """The bytes of a request with these arguments: text as UTF-8, numbers in decimal."""
     cdef Buf out
     cdef bytes word
+    cdef Py_ssize_t left = len(args)
     buf_init(&out)
     try:
-        if put_array(&out, len(args)) < 0:
+        if put_array(&out, left) < 0:
             raise MemoryError
         for arg in args:
             word = arg if type(arg) is bytes else bytes(arg) if isinstance(arg, bytes) else str(arg).encode()
+            left -= 1
+            if left == 0 and len(word) >= LARGE_WORD_BYTES:     # a frame or a value is copied only once
+                if put_count(&out, c"$", len(word)) < 0:
+                    raise MemoryError
+                return b"".join((buf_ptr(&out)[:buf_len(&out)], word, b"\r\n"))
             if put_bulk(&out, word, len(word)) < 0:
                 raise MemoryError
         return buf_ptr(&out)[:buf_len(&out)]

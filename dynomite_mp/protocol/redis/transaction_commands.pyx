@@ -176,13 +176,20 @@ cdef list requests_within(Buf* joined):
     return requests
 
 
+cdef bytes as_bulk_string(bytes value):
+    cdef ByteBuffer room = ByteBuffer()
+    if put_bulk(&room.buf, value, len(value)) < 0:
+        raise MemoryError
+    return buf_ptr(&room.buf)[:buf_len(&room.buf)]
+
+
 def reply_of(value):
     """Convert a reply from its Lua form back to RESP, as far as effects depend on it."""
     if type(value) is int or type(value) is float:
         # Lua has rounded a large integer, so no replica may be expected to give it.
         return (b":%d\r\n" if abs(value) < 1 << 53 else b",%d\r\n") % value
     if isinstance(value, bytes):
-        return b"$%d\r\n%b\r\n" % (len(value), value)
+        return as_bulk_string(value)
     if isinstance(value, list):
         return b"*%d\r\n%b" % (len(value), b"".join([reply_of(one) for one in value]))
     if isinstance(value, dict):  # a status; with setresp(3) a double, a set or a map
