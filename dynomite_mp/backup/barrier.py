@@ -106,8 +106,9 @@ class Barrier:
     def _find_ends(self, *, is_remote: bool) -> Stage:
         answers = yield Wait()
         shards = _shards(answers)
-        for name, replicas in [one for one in shards.items() if (one[0][0] != self._datacenter) == is_remote]:
-            if _has_positions(answers, replicas[0]):
+        for name, replicas in list(shards.items()):
+            datacenter, _ = name
+            if (datacenter != self._datacenter) == is_remote and _has_positions(answers, replicas[0]):
                 while (end := _end_of(shards.get(name, []))) is None:
                     shards = _shards((yield Wait(f"shard {name[1]} of {name[0]} has no leader with a quorum")))
                 self._ends[name] = end

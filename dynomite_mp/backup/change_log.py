@@ -21,7 +21,7 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.backup.cluster import Access, Cluster, Member, Report
 from dynomite_mp.backup.connection import Unavailable
@@ -46,8 +46,10 @@ CURRENT_UNTIL: Final = re.compile(r"changes/\d+/current-until-(\d{1,14})")
 MOST_KEYS: Final = re.compile(r"changes/\d+/most-keys-(\d{1,19})")
 NOTED_GROWTH: Final = 1.1
 
-Mark = tuple[int, int]
-"""Unix time in ms, and offset."""
+
+class Mark(NamedTuple):
+    unix_ms: int
+    offset: int
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -94,8 +96,8 @@ class ChangeLog:
                 segment.end - segment.start,
             ):
                 raise ValueError
-            marks = [(int(ms), int(offset)) for ms, offset in head["marks"]]
-            if segment.first_ms != (marks[0][0] if marks else 0):
+            marks = [Mark(int(ms), int(offset)) for ms, offset in head["marks"]]
+            if segment.first_ms != (marks[0].unix_ms if marks else 0):
                 raise ValueError
             return marks, stream
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
@@ -111,7 +113,7 @@ class ChangeLog:
     def mark_at(self, unix_ms: int) -> Mark:
         """Return the last mark that is not after this time, which must be within the span."""
         segment = max((one for one in self.segments if 0 < one.first_ms <= unix_ms), key=lambda one: one.first_ms)
-        return max(mark for mark in self.read(segment)[0] if mark[0] <= unix_ms)
+        return max(mark for mark in self.read(segment)[0] if mark.unix_ms <= unix_ms)
 
     def stream_until(self, offset: int) -> Iterator[bytes]:
         for segment in self.segments:
@@ -181,7 +183,7 @@ class _Recorder(threading.Thread):
             while True:
                 is_last = self.stopping.is_set()
                 offset = server.offset()
-                self._marks.append((now_ms() + 1, offset))
+                self._marks.append(Mark(now_ms() + 1, offset))
                 self._most_keys = max(self._most_keys, sum(server.sizes().values()))
                 until_s = time.monotonic() + (LAST_MARK_S if is_last else MARK_S)
                 while (left_s := until_s - time.monotonic()) > 0 and not (is_last and replica.offset >= offset):
@@ -196,13 +198,13 @@ class _Recorder(threading.Thread):
     def _store(self) -> bool:
         """Store what has been received, with the marks that it has reached. Return whether there were any."""
         end, marks = self._replica.offset, []
-        while self._marks and self._marks[0][1] <= end:
+        while self._marks and self._marks[0].offset <= end:
             marks.append(self._marks.popleft())
         if self._most_keys > self._stored_keys * NOTED_GROWTH + 1:  # the datastore also has a key for its position
             self._location.write(f"{_folder(self._manifest, self._file)}/most-keys-{self._most_keys}", [b""])
             self._stored_keys = self._most_keys
         if marks or self._stream:
-            start, times = end - len(self._stream), (marks[0][0], marks[-1][0]) if marks else (0, 0)
+            start, times = end - len(self._stream), (marks[0].unix_ms, marks[-1].unix_ms) if marks else (0, 0)
             head = json.dumps({"file": self._file.name, "start": start, "marks": marks}).encode() + b"\n"
             path = f"{_folder(self._manifest, self._file)}/{start}-{end}-{times[0]}-{times[1]}.gz"
             self._location.create(path, b"".join(compressed([head, bytes(self._stream)])))

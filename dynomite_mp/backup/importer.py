@@ -18,7 +18,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.backup.checkpoint import Checkpoint
 from dynomite_mp.backup.compare import Comparison
@@ -45,6 +45,13 @@ RELATIVE_EXPIRY_TOLERANCE_MS: Final = 1000
 CLOCK_SKEW_MS: Final = 5000
 NOT_COPIED: Final = -1  # in place of a digest; hash() never returns it
 CHECK_THE_SOURCE: Final = "it may have restarted, so check that it has all its keys; then begin again with"
+
+
+class _Sample(NamedTuple):
+    """The sources' replication offsets at one time."""
+
+    at_s: float
+    offsets: list[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,25 +248,25 @@ class Importer:
     def _follow(self, replays: list[Replay], spools: list[Spool]) -> None:
         self._progress.begin("following", unit="writes")
         self._cut_over.on_following()
-        unreached = deque[tuple[float, list[int]]]()  # times, and the sources' offsets then
+        unreached = deque[_Sample]()
         sampled_s, is_last = 0.0, False
         while True:
             for spool in spools:
                 spool.check()
             if not is_last and time.monotonic() >= sampled_s + SAMPLE_S:
                 sampled_s, is_last = time.monotonic(), self._cut_over.is_due
-                unreached.append((sampled_s, self._offsets()))
+                unreached.append(_Sample(sampled_s, self._offsets()))
             has_worked = [replay.step() for replay in replays]
             written_s = max(replay.written_s for replay in replays)
-            while unreached and all(one.offset >= offset for one, offset in zip(replays, unreached[0][1], strict=True)):
+            while unreached and all(one.offset >= end for one, end in zip(replays, unreached[0].offsets, strict=True)):
                 unreached.popleft()
                 is_last = is_last or (not unreached and self._is_idle(written_s, sampled_s))
             if is_last and not unreached and not any(replay.awaits_flush for replay in replays):
                 return self._refuse_stale_sources()
-            behind = zip(replays, unreached[-1][1], strict=True) if unreached else ()
+            behind = zip(replays, unreached[-1].offsets, strict=True) if unreached else ()
             self._progress.details = {
                 "lag_bytes": sum(max(offset - replay.offset, 0) for replay, offset in behind),
-                "lag_s": round(time.monotonic() - unreached[0][0], 1) if unreached else 0,
+                "lag_s": round(time.monotonic() - unreached[0].at_s, 1) if unreached else 0,
                 "idle_s": round(time.monotonic() - written_s, 1),
             }
             self._progress.wait(0 if any(has_worked) and unreached else IDLE_S)  # waiting makes batches larger

@@ -9,7 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dynomite_mp.errors import BackupError
 
@@ -17,6 +17,11 @@ RATE_WINDOW_S: Final = 5.0
 NAMED_KEYS: Final = 20
 NAME_BYTES: Final = 200
 BATCH_KEYS: Final = 1000
+
+
+class _Sample(NamedTuple):
+    at_s: float
+    done: int
 
 
 class Progress:
@@ -39,7 +44,7 @@ class Progress:
         """Start a phase. A total of 0 is unknown."""
         with self._lock:
             self._phase, self._total, self._unit, self._done = phase, total, unit, done
-            self._samples = deque([(time.monotonic(), done)])
+            self._samples = deque([_Sample(time.monotonic(), done)])
             self.details = {}
 
     def expect(self, more: int) -> None:
@@ -79,10 +84,10 @@ class Progress:
     def status(self) -> dict[str, Any]:
         with self._lock:
             now_s = time.monotonic()
-            while len(self._samples) > 1 and self._samples[1][0] < now_s - RATE_WINDOW_S:
+            while len(self._samples) > 1 and self._samples[1].at_s < now_s - RATE_WINDOW_S:
                 self._samples.popleft()
             since_s, before = self._samples[0]
-            self._samples.append((now_s, self._done))
+            self._samples.append(_Sample(now_s, self._done))
             rate = (self._done - before) / max(now_s - since_s, 1e-3)
             total = max(self._total, self._done) if self._total else None
             remaining_s = round((total - self._done) / rate) if total and rate else None

@@ -73,6 +73,11 @@ class _Change(NamedTuple):
     words: Words | None
     """None: the keys are copied by value."""
 
+    @property
+    def database(self) -> int:
+        database, _ = self.names[0]
+        return database
+
 
 class VolatileKeys:
     """A Bloom filter of the keys that have had an expiry. After a restart, every key may have had one."""
@@ -270,7 +275,7 @@ class Replay:
         """Return the keys that may now differ from the source's."""
         commands, places = list[Words](), []
         probes: dict[Name, int | None] = {}  # where the reply to PTTL is; None if the key's expiry cannot matter
-        groups = [(one, list(group)) for one, group in itertools.groupby(changes, lambda change: change.names[0][0])]
+        groups = [(one, list(group)) for one, group in itertools.groupby(changes, lambda change: change.database)]
         for database, group in groups:  # first, because a read behind writes for several shards waits for them
             commands.append((b"SELECT", database))
             for change in group:
@@ -369,7 +374,7 @@ class Replay:
                 wait(SPOOL_WAIT_S)
             if history == spool.replication_id:
                 self._flushes.search(self.offset, self._database, last_absent)
-                return [pair for pair in found if self._flushes.end_in(pair[0][0].database) <= self.offset]
+                return [(batch, at) for batch, at in found if self._flushes.end_in(batch[0].database) <= self.offset]
             wait(RECONNECT_S)  # after a failover the spool gets the new id, and after a restart it fails
             spool.check()
         raise BackupError(

@@ -77,7 +77,7 @@ def _nested(found: dict[str, Any], asked: Host) -> Topology:
         )
         for datacenter, rack, one in servers
     )  # fmt: skip
-    first = servers[0][2]
+    _, _, first = servers[0]
     scans_each_node = "client_port" not in first or found.get("cluster_mode") == "slots"
     return Topology(hosts, first.get("hash", "murmur"), first.get("hash_tag", ""), scans_each_node)
 

@@ -16,12 +16,18 @@ import hashlib
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.membership.topology import Node
 from dynomite_mp.protocol.redis.replies import Reply
 
 SLOTS: Final = 16384
+
+
+class _SlotRange(NamedTuple):
+    first: int
+    last: int
+    owners: tuple["Member", ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +69,7 @@ class SlotMap:
             for name in racks[first:] + racks[:first]
         ]
         tokens = [sorted(circle) for circle in circles]
-        self._ranges: list[tuple[int, int, tuple[Member, ...]]] = []
+        self._ranges: list[_SlotRange] = []
         for last in sorted({SLOTS - 1, *(token for circle in circles for token in circle if token < SLOTS)}):
             ends = (own[bisect_left(own, last) % len(own)] for own in tokens)
             replicas = [circle[end] for circle, end in zip(circles, ends, strict=True)]
@@ -71,10 +77,10 @@ class SlotMap:
             owners = tuple(owner for owner in found if owner.is_reader) or tuple(found) or (self.local,)
             if needs_quorum and 2 * sum(one.is_reachable for one in found) <= len(replicas):
                 owners += tuple(one for one in replicas if one not in owners and one.client_port)
-            begin = self._ranges[-1][1] + 1 if self._ranges else 0
-            if self._ranges and self._ranges[-1][2] == owners:
-                begin = self._ranges.pop()[0]
-            self._ranges.append((begin, last, owners))
+            begin = self._ranges[-1].last + 1 if self._ranges else 0
+            if self._ranges and self._ranges[-1].owners == owners:
+                begin = self._ranges.pop().first
+            self._ranges.append(_SlotRange(begin, last, owners))
         named = {one for _, _, owners in self._ranges for one in owners}
         self._members = [one for one in members if one.is_there or one in named]
 

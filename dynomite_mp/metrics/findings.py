@@ -156,9 +156,10 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
         if one.report
     }
     median = sorted(bounds, key=lambda name: sum(bounds[name]))[len(bounds) // 2]
+    median_lowest_ms, median_highest_ms = bounds[median]
     others = "the others" if len(bounds) > 2 else f"that of {survey.address(median)}"
     for name, (lowest_ms, highest_ms) in bounds.items():
-        for side, error_ms in ("ahead of", lowest_ms - bounds[median][1]), ("behind", bounds[median][0] - highest_ms):
+        for side, error_ms in ("ahead of", lowest_ms - median_highest_ms), ("behind", median_lowest_ms - highest_ms):
             if error_ms > survey.skew_limit_ms:
                 text = f"{survey.address(name)}: its clock is {error_ms / 1000:.1f} s {side} {others}"
                 yield Finding(WARNING, "clock", text, "Set the clock, and run NTP on every machine.", (name,))

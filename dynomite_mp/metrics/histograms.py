@@ -14,7 +14,7 @@ Pure: the time and the readings are passed in.
 import math
 from collections import deque
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.ipc.slab import HistogramValues
 
@@ -22,6 +22,11 @@ WINDOW_S: Final = 300.0
 READING_EVERY_S: Final = 30.0
 
 Readings = Mapping[str, HistogramValues]
+
+
+class _Earlier(NamedTuple):
+    at_s: float
+    readings: Readings
 
 
 def since(now: HistogramValues, earlier: HistogramValues | None) -> HistogramValues:
@@ -40,23 +45,23 @@ class HistogramWindow:
         self._window_s = window_s
         self._reading_every_s = reading_every_s
         # Until the first reading is old enough, what is shown is everything.
-        self._earlier: deque[tuple[float, Readings]] = deque([(-math.inf, {})])
+        self._earlier = deque([_Earlier(-math.inf, {})])
 
     def wants(self, now_s: float) -> bool:
         """Whether it is time for another reading."""
-        return now_s - self._earlier[-1][0] >= self._reading_every_s
+        return now_s - self._earlier[-1].at_s >= self._reading_every_s
 
     def take(self, now_s: float, readings: Readings) -> None:
         if self.wants(now_s):
-            self._earlier.append((now_s, dict(readings)))
-        while len(self._earlier) > 1 and now_s - self._earlier[1][0] >= self._window_s:
+            self._earlier.append(_Earlier(now_s, dict(readings)))
+        while len(self._earlier) > 1 and now_s - self._earlier[1].at_s >= self._window_s:
             self._earlier.popleft()
 
     def shown(self, readings: Readings) -> dict[str, HistogramValues]:
         """The readings less what they were when the window began."""
-        began = self._earlier[0][1]
+        began = self._earlier[0].readings
         return {name: since(values, began.get(name)) for name, values in readings.items()}
 
     def forget(self, now_s: float, readings: Readings) -> None:
         self._earlier.clear()
-        self._earlier.append((now_s, dict(readings)))
+        self._earlier.append(_Earlier(now_s, dict(readings)))

@@ -547,7 +547,10 @@ cdef class HintLog:
         if self.records == 0:
             return 0
         out, _ = self.read(self.acked, HEAD)
-        return out[0][2] if out else 0
+        if not out:
+            return 0
+        _, _, appended_ms, _ = out[0]
+        return appended_ms
 
     # ---- acknowledging
 

@@ -38,7 +38,7 @@ async def dial(
         family, target = socket.AF_UNIX, address.path
     else:
         found = await loop.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
-        family, target = found[0][0], found[0][4]
+        family, *_, target = found[0]
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
     try:
         if family != socket.AF_UNIX:

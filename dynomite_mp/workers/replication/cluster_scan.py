@@ -182,7 +182,8 @@ class ClusterScan:
         asked: list[tuple[Sequence[Node], list[float]]] = []
         for nodes in self._holders(scope):
             asked.append((nodes, await asyncio.gather(*(self._state_of(node, scope) for node in nodes))))
-            alike = (one for one in asked if one[0][0].dc == nodes[0].dc and _divide_alike(scope, one[0], nodes))
+            near = ((rack, states) for rack, states in asked if rack[0].dc == nodes[0].dc)
+            alike = ((rack, states) for rack, states in near if _divide_alike(scope, rack, nodes))
             spots = zip(*(zip(states, rack, strict=True) for rack, states in alike), strict=True)
             states, chosen = zip(*(min(replicas, key=itemgetter(0)) for replicas in spots), strict=True)
             found = min(found, (max(states), chosen), key=itemgetter(0))

@@ -151,7 +151,10 @@ cdef class WanQueue:
         if kept is not None or index >= FIRST_KEPT:
             return kept
         records, _ = self.log.read(entry.start, entry.end - entry.start)
-        return records[0][3] if records and records[0][0] == entry.start else None
+        if not records:
+            return None
+        start, _, _, payload = records[0]
+        return payload if start == entry.start else None
 
     cdef bint may_have_been_sent(self, uint64_t start):
         """Whether a record that is read from the log may be known there: of a predecessor, or by another way."""

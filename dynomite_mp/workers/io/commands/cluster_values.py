@@ -16,7 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp import checked_files
 from dynomite_mp.enums import Consistency
@@ -31,7 +31,10 @@ log = logging.getLogger("dynomite_mp.io")
 
 OFFER_TICKS: Final = 3
 
-Entry = tuple[int, bytes]
+
+class Entry(NamedTuple):
+    timestamp: int
+    value: bytes
 
 
 class ClusterValues:
@@ -84,7 +87,7 @@ class ClusterValues:
     async def change(self, values: Mapping[bytes, bytes], session: Session) -> bytes:
         """Broadcast a client's values. Return an error if too few nodes have them for its level, or empty bytes."""
         await self.tell(values, session)
-        times = {name: self._entries[name][0] for name in values}
+        times = {name: self._entries[name].timestamp for name in values}
         return b"" if await self._has_majority(session, times) else error_line("outcome_unknown")
 
     async def _has_majority(self, session: Session, times: Mapping[bytes, int]) -> bool:
@@ -109,15 +112,15 @@ class ClusterValues:
     async def _offer(self) -> None:
         times = {name: told for name, (told, _) in self._entries.items()}
         wanted = await self._context.broadcasts.ask(ALL_NODES, f"{self._subject}?", times)
-        if entries := {name: self._entries[name] for names in wanted for name in names}:
+        if entries := {name: tuple(self._entries[name]) for names in wanted for name in names}:
             await self._context.broadcasts.ask(ALL_NODES, self._subject, entries)
 
     def _wanted(self, times: Mapping[bytes, int]) -> list[bytes]:
-        return [name for name, told in times.items() if name not in self._entries or self._entries[name][0] < told]
+        return [name for name, at in times.items() if name not in self._entries or self._entries[name].timestamp < at]
 
-    def _take(self, entries: Mapping[bytes, Entry]) -> None:
+    def _take(self, entries: Mapping[bytes, tuple[int, bytes]]) -> None:
         newer = {
-            name: (told, value)
+            name: Entry(told, value)
             for name, (told, value) in entries.items()
             if (told, value) > self._entries.get(name, (-1, b""))
         }
@@ -128,8 +131,8 @@ class ClusterValues:
         self._is_unsaved |= any(told for told, _ in newer.values())
         if any(told and value != stored.get(name) for name, (told, value) in newer.items()):
             self._save()
-        for name in sorted(newer, key=lambda name: bool(newer[name][1])):  # a new value may reuse what was deleted
-            self._apply(name, newer[name][1])
+        for name in sorted(newer, key=lambda name: bool(newer[name].value)):  # a new value may reuse what was deleted
+            self._apply(name, newer[name].value)
 
     def _save(self) -> None:
         """Store the values that clients have set. After a failure, each tick tries again.
@@ -158,7 +161,7 @@ def _racks(nodes: Iterable[Node]) -> Counter[str]:
 def _read(path: Path) -> dict[bytes, Entry]:
     try:
         rows = checked_files.read(path)["values"]
-        return {bytes.fromhex(name): (told, value.encode("latin-1")) for name, told, value in rows}
+        return {bytes.fromhex(name): Entry(told, value.encode("latin-1")) for name, told, value in rows}
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, KeyError) as problem:

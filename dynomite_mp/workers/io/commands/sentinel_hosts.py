@@ -64,7 +64,8 @@ class SentinelHosts:
         else:
             told = self._context.broadcasts.ask(OWN_DATACENTER, self._word, host, wants_replicas)
             self._told[host, wants_replicas] = self._context.loop.time(), told
-        return self._told[host, wants_replicas][1]
+        _, answers = self._told[host, wants_replicas]
+        return answers
 
     def uninformed(self, host: str, peers: Iterable[Peer]) -> list[Peer]:
         return [one for one in peers if not one.is_reachable or host not in self._informed.get(one.member, ())]
@@ -92,7 +93,7 @@ class SentinelHosts:
         if self._file:
             self._file.update(self._asked_for_replicas_s)
         since_s = self._context.loop.time() - TELL_AGAIN_S
-        self._told = {key: told for key, told in self._told.items() if told[0] > since_s}
+        self._told = {key: (at_s, told) for key, (at_s, told) in self._told.items() if at_s > since_s}
         due = self._untold - self._told.keys()
         self._untold -= due
         for host, wants_replicas in due:

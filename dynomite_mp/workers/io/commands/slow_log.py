@@ -17,7 +17,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dynomite_mp.config.datastore_lines import value_of
 from dynomite_mp.protocol.dnode.questions import OWN_NODE
@@ -46,6 +46,11 @@ Logged = tuple[bytes, int, float]
 """A datastore's entry: the arguments, the second in which the command ended, and its duration in seconds."""
 Entry = list[Any]
 """The node's entry: nanoseconds since 1970, duration in microseconds, arguments, client address, client name."""
+
+
+class _Waiter(NamedTuple):
+    at_s: float
+    sender: Sender
 
 
 class SlowLog:
@@ -86,7 +91,8 @@ class SlowLog:
         leaders = [(shard.leader, shard.epoch) for shard in outlook.shards]
         leaders = [] if any(leader == outlook.me for leader, _ in leaders) else leaders
         if self._leaders and leaders != self._leaders:
-            self._following[-1] = self._following[-1][0], self._leaders_seen_s
+            since_s, _ = self._following[-1]
+            self._following[-1] = since_s, self._leaders_seen_s
         if leaders and leaders != self._leaders:
             self._following.append((now_s, math.inf))
         self._leaders, self._leaders_seen_s = leaders, now_s
@@ -112,17 +118,17 @@ class SlowLog:
 
     def _senders(self, logged: list[Logged]) -> list[Sender | None]:
         """Return the client of each entry, newest first. The datastore's times are in whole seconds."""
-        waited: dict[int, list[tuple[float, Sender]]] = {hash(words): [] for words, _, _ in logged}
+        waited: dict[int, list[_Waiter]] = {hash(words): [] for words, _, _ in logged}
         for name, at_s, sender in self._waited:
             if name in waited:
-                waited[name].append((at_s, sender))
+                waited[name].append(_Waiter(at_s, sender))
         found: list[Sender | None] = []
         for words, ended_s, took_s in logged:
             same = waited[hash(words)]
-            while same and same[-1][0] > ended_s + 1:
+            while same and same[-1].at_s > ended_s + 1:
                 same.pop()
-            is_seen = same and took_s >= STANDSTILL_S and same[-1][0] >= ended_s - took_s
-            found.append(same.pop()[1] if is_seen else None)
+            is_seen = same and took_s >= STANDSTILL_S and same[-1].at_s >= ended_s - took_s
+            found.append(same.pop().sender if is_seen else None)
         return found
 
     # ---- logging every command at the node

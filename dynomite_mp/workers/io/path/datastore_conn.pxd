@@ -15,7 +15,7 @@ cdef class DatastoreConn(TargetConn):
     cdef int database               # the database that is selected after all queued requests
     cdef list part_replies          # of memcached: the replies to the parts of the request whose reply is next
     cdef bytes refusal              # the first error among the parts of the request whose reply is next
-    cdef list gates                 # (slot position, bytes_out at its start, callback), the oldest first
+    cdef list gates                 # SendGates, the oldest first
     cdef bint is_asking             # the callback of the first gate has been called
     cdef bint is_early              # a reply has come to a request that is not completely sent
     cdef uint64_t joined_tail       # position behind the last request that may be joined

@@ -15,6 +15,7 @@ Invariants:
 """
 
 import logging
+from collections import namedtuple
 
 from libc.stdint cimport uint64_t
 from libc.string cimport memcpy
@@ -29,6 +30,9 @@ from dynomite_mp.workers.links.request cimport (
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 log = logging.getLogger("dynomite_mp.io")
+
+# The first slot behind a gate, bytes_out at its start, and the callback that asks the gate's owner to open it.
+SendGate = namedtuple("SendGate", ("slot", "offset", "ask"))
 
 cdef enum:
     JOINED_BYTES = 16384            # at most, because the datastore answers none before it has looked up all keys
@@ -49,7 +53,7 @@ cdef class DatastoreConn(TargetConn):
         if self.is_up and not (self.send_blocked or self.is_early) and (self.path.holds_writes or self.gathers()):
             return 0
         if self.gates:
-            self.withheld = self.bytes_out + buf_len(&self.outbuf) - self.kept - <uint64_t>self.gates[0][1]
+            self.withheld = self.bytes_out + buf_len(&self.outbuf) - self.kept - <uint64_t>self.gates[0].offset
         TargetConn.flush(self)
         if self.is_early and self.fd >= 0 and slots_at(&self.slots, self.slots.head).size <= self.kept:
             self.is_early = False
@@ -73,7 +77,7 @@ cdef class DatastoreConn(TargetConn):
 
         At least one request must precede the gate.
         """
-        self.gates.append((self.slots.tail, self.bytes_out + buf_len(&self.outbuf) - self.kept, ask))
+        self.gates.append(SendGate(self.slots.tail, self.bytes_out + buf_len(&self.outbuf) - self.kept, ask))
         return 0
 
     def open_gate(self, bytes instead):
@@ -159,9 +163,9 @@ cdef class DatastoreConn(TargetConn):
                     return 0
             buf_consume(&self.inbuf, self.path.protocol.mend_share(p, &self.scan) if is_share else self.scan.pos)
             reply_scan_reset(&self.scan)
-        if self.gates and not self.is_asking and self.gates[0][0] == self.slots.head:
+        if self.gates and not self.is_asking and self.gates[0].slot == self.slots.head:
             self.is_asking = True
-            self.gates[0][2](self.open_gate)
+            self.gates[0].ask(self.open_gate)
         if buf_len(&self.outbuf) > self.kept:
             self.poll.mark_dirty(self)          # send the requests that were batched meanwhile
         if self.inbuf.cap > KEEP_BYTES:
