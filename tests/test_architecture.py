@@ -53,11 +53,17 @@ ENTRY_POINTS = {"cli", "__main__", "settings", "disk.__main__"}
 ROOMS = {"workers.io", "workers.replication", "workers.gossip", "workers.admin"}
 # These create and connect the parts of a process, or try that before a start.
 WIRING = {"supervisor.boot", "supervisor.checks", *(f"{process}.worker" for process in ROOMS)}
-# compat/ decides the replication mode. The others check or write the setting `replication`.
-KNOWS_MODE = ("compat.", "config.", "cli.cluster")
+# compat/ decides the replication mode. config/ checks the setting `replication`.
+KNOWS_MODE = ("compat.", "config.")
+LOGGED, ALONE = r"(?<![\w.])[\w.]*is_logged", r"(?<![\w.])[\w.]*is_alone"
+REPLICATED = r"(?<![\w.])([\w.]*(has_replicas(\(\w*\))?|\.remote)|len\([\w.]*near\) < [\w.]*nodes)"
 MODE = re.compile(
     r"\b(fans_out|has_primary|has_c_nodes|config\.has_log|Replication\.(LOG|FANOUT)|stored_phase)\b"
-    r'|\.replication (is|==|!=)|(==|!=) "fanout"'
+    r'|\.replication (is|==|!=)|(==|!=) "fanout"|"fanout" if|(?<!compat)\.fanout\b|\bmode\.name (==|!=|in)'
+    r"|\b(if|not|and|or) [\w.()]*\.(modes|mode\.reason)\b"
+    # "Other nodes, but no log" is fan-out under another name.
+    rf"|{LOGGED} or {ALONE}|{ALONE} or {LOGGED}|not {LOGGED} and not {ALONE}|not {ALONE} and not {LOGGED}"
+    rf"|{LOGGED} and {REPLICATED}|{REPLICATED} and (not )?{LOGGED}"
 )
 
 ANCESTORS_MOST = 2
@@ -68,7 +74,6 @@ PURE = (
     "compat.fanout.clock", "compat.fanout.quorum", "compat.netflix.crypto", "compat.netflix.gossip",
     "compat.netflix.resp3_shape",
 )  # fmt: skip
-READS_CLOCK = {"datastore.memcached.dialect"}  # its queries serve the workers, and the simulator runs none of them
 IMPURE = {
     "asyncio", "datetime", "fcntl", "mmap", "multiprocessing", "os", "random", "secrets", "select", "selectors",
     "signal", "socket", "ssl", "subprocess", "tempfile", "threading", "time", "uuid", "uvloop",
@@ -282,8 +287,6 @@ def impurities(tree: Tree) -> list[str]:
         if not edge.importer.startswith(PURE) or edge.typing_only or edge.target in PASSED_IN:
             continue
         top = edge.target.partition(".")[0]
-        if top == "time" and edge.importer in READS_CLOCK:
-            continue
         header = edge.target.removeprefix("header:") if edge.target.startswith("header:") else ""
         if top in IMPURE or IMPURE_C.match(edge.target) or (header and IMPURE_HEADERS.fullmatch(header)):
             found.append(f"{edge.importer} (line {edge.line}) uses {edge.target}: pass it in")
@@ -452,6 +455,25 @@ def test_a_test_of_the_mode_is_named(tmp_path):
     text = "if config.has_log:\n    pass\n"
     tree = package(tmp_path, workers__io__worker_py=text, workers__io__timer_py=text, compat__switch_py=text)
     assert mode_tests(tree) == ["workers.io.timer (line 1) uses config.has_log: let the wiring pass in what differs"]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "not (self._context.is_alone or self._context.command_path.is_logged)",
+        "not (command_path.is_logged or context.is_alone)",
+        "not context.is_alone and not path.is_logged",
+        "len(context.near) < context.nodes and is_logged",
+        "not owners.is_logged and owners.table.has_replicas",
+        "has_replicas(topology) and not is_logged",
+        "node.cluster.fanout",
+        "node.cluster.modes",
+        "source.read().cluster.mode.reason.endswith(STUCK)",
+        'node.cluster.mode.name != "log"',
+    ],
+)
+def test_an_indirect_test_of_the_mode_is_named(tmp_path, condition):
+    assert len(mode_tests(package(tmp_path, workers__io__timer_py=f"if {condition}:\n    pass\n"))) == 1
 
 
 def test_a_cycle_through_a_function_is_named(tmp_path):

@@ -104,9 +104,10 @@ def prepare(directory: Path, layout: "Layout | None", settings: dict[str, str]) 
 
 def with_home(layout: "Layout", settings: dict[str, str]) -> dict[str, str]:
     """Give database 1 a home in the first datacenter, so that queues and locks there are exact."""
+    from dynomite_mp.config.overrides import with_default_homes
+
     first, *others = layout.racks
-    has_log = settings.get("replication") != "fanout"
-    return {"homes": f"{first} database 1", **settings} if others and has_log else settings
+    return with_default_homes(settings, f"{first} database 1") if others else settings
 
 
 def wanted_layout(options: dict[str, Any]) -> "Layout | None":

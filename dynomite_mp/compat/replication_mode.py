@@ -22,10 +22,21 @@ import msgpack  # type: ignore[import-untyped]
 from dynomite_mp.compat import stored_phase
 from dynomite_mp.compat.fanout.io.setup import install
 from dynomite_mp.compat.fanout.stale_reads import CatchUp
-from dynomite_mp.compat.switch import Facts, Gate, Phase, Release, Report, Switch, by_rank, obstacle, with_log
+from dynomite_mp.compat.switch import (
+    STUCK_SWITCH,
+    Facts,
+    Gate,
+    Phase,
+    Release,
+    Report,
+    Switch,
+    by_rank,
+    obstacle,
+    with_log,
+)
 from dynomite_mp.config.reading import Config
 from dynomite_mp.errors import ConfigError, ProtocolError
-from dynomite_mp.ipc.bulletin import STUCK_SWITCH
+from dynomite_mp.ipc.bulletin import ModeRow
 from dynomite_mp.ipc.proxies import Proxies
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.dnode.questions import OWN_NODE, about_mode, answer_of, call_answered
@@ -102,6 +113,9 @@ class ReplicationMode:
 
     def configure(self, config: Config) -> None:
         self.fanout.state.reads_remote = config.read_other_datacenters
+
+    def rows(self) -> tuple[ModeRow, ...]:
+        return (ModeRow(self.obstacle, "fanout"),) if self.obstacle else ()
 
     def obstacle_to_moves(self) -> str:
         return "it replicates by fan-out, and its `status` says why" if self.fanout.state.fans_out else ""

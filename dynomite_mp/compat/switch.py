@@ -18,6 +18,7 @@ from collections.abc import Mapping
 from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple
 
+STUCK_SWITCH: Final = "; it refuses writes in the middle of the switch to the log"  # ends the reason for fan-out
 START_S: Final = 2.0  # the longest wait for the first answers of all peers
 PAUSE_S: Final = 2.0  # the longest time for which writes are held
 RETRY_S: Final = 5.0

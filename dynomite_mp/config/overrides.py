@@ -55,3 +55,8 @@ def placeholder_warning(key: str, text: str) -> str:
         f"{key}: the value looks like a variable, but variables are not expanded, so it is used literally;"
         f" set the environment variable {variable_of(key)} instead{from_file}"
     )
+
+
+def with_default_homes(settings: dict[str, str], homes: str) -> dict[str, str]:
+    """Add `homes` to settings that have none, unless a node would refuse them together."""
+    return settings if settings.get("replication") == "fanout" else {"homes": homes, **settings}

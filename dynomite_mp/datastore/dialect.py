@@ -8,6 +8,7 @@ this interface and no datastore commands. tests/test_architecture.py checks that
 Client requests do not pass here, and this module opens no connections.
 """
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
@@ -176,5 +177,5 @@ def reply_of(dialect: Dialect, reply: bytes) -> Any:
 
 DIALECTS: Final[Mapping[DataStore, Dialect]] = {
     DataStore.REDIS: Redis(),
-    DataStore.MEMCACHE: Memcache(),
+    DataStore.MEMCACHE: Memcache(time.time),
 }

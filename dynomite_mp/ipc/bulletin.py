@@ -200,6 +200,14 @@ class ConflictRow:
 
 
 @dataclass(frozen=True, slots=True)
+class ModeRow:
+    """A replication mode of compat/ that the node uses in place of the log."""
+
+    reason: str
+    name: str = "fanout"  # release 0.3.0 posts only the reason
+
+
+@dataclass(frozen=True, slots=True)
 class Bulletin:
     members: tuple[MemberRow, ...] = ()
     peers: tuple[PeerRow, ...] = ()
@@ -215,8 +223,7 @@ class Bulletin:
     homes: tuple[HomeRow, ...] = ()
     conflict_counts: tuple[ConflictCount, ...] = ()
     conflicts: tuple[ConflictRow, ...] = ()
-    fanout: tuple[str, ...] = ()
-    """Why the node replicates by fan-out, if it does."""
+    modes: tuple[ModeRow, ...] = ()
     server_names: tuple[str, ...] = ()
     """The host names that connected TLS clients have asked for."""
     client_issuers: tuple[str, ...] = ()
@@ -224,6 +231,10 @@ class Bulletin:
 
     def peer(self, host: str, port: int) -> PeerRow | None:
         return next((row for row in self.peers if (row.host, row.port) == (host, port)), None)
+
+    @property
+    def mode(self) -> ModeRow:
+        return next(iter(self.modes), ModeRow("", "log" if self.replicas else "none"))
 
     @property
     def own_addresses(self) -> set[str]:
@@ -235,7 +246,7 @@ STALLED: Final = "the datastore has not finished a transaction; look there for a
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert
-STUCK_SWITCH: Final = "; it refuses writes in the middle of the switch to the log"  # ends the reason for fan-out
+MODES_KEY: Final = "fanout"  # as in release 0.3.0
 LOG_ROWS: Final[dict[str, Any]] = {
     "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,
     "replicas": ReplicaRow,
@@ -247,13 +258,14 @@ def encode(bulletin: Bulletin, limit_bytes: int = BULLETIN_BYTES) -> bytes:
     """Encode a bulletin in at most `limit_bytes`. Rows are dropped from the end of `keys`."""
     room = limit_bytes - _ENVELOPE_BYTES
     left_out = bulletin.left_out
-    keys = ["fanout", "alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS]
+    keys = ["alerts", "certificates", "repairs", "datacenters", "hints", "peers", "members", *LOG_ROWS]
     keys += [key for key in ("server_names", "client_issuers") if getattr(bulletin, key)]
-    document: dict[str, Any] = {key: [_plain(row) for row in getattr(bulletin, key)] for key in keys}
+    rows = {MODES_KEY: bulletin.modes} | {key: getattr(bulletin, key) for key in keys}
+    document: dict[str, Any] = {key: list(map(_plain, own)) for key, own in rows.items()}
     packed: bytes = msgpack.packb(document | {"left_out": left_out})
     if len(packed) <= room:
         return packed
-    for key in keys:
+    for key in rows:
         kept: list[list[Any]] = []
         for plain in document[key]:
             room -= len(msgpack.packb(plain))
@@ -280,7 +292,7 @@ def decode(value: bytes) -> Bulletin:
         _rows(RepairRow, document.get("repairs", ())),
         certificates=_rows(CertificateRow, document.get("certificates", ())),
         alerts=tuple(text for text, *_ in document.get("alerts", ())),
-        fanout=tuple(text for text, *_ in document.get("fanout", ())),
+        modes=_rows(ModeRow, document.get(MODES_KEY, ())),
         client_issuers=tuple(text for text, *_ in document.get("client_issuers", ())),
         server_names=tuple(text for text, *_ in document.get("server_names", ())),
         **{key: _rows(kind, document.get(key, ())) for key, kind in LOG_ROWS.items()},
@@ -341,7 +353,7 @@ def merged(bulletins: Sequence[Bulletin]) -> Bulletin:
         tuple(row for bulletin in bulletins for row in bulletin.hints),
         tuple(row for bulletin in bulletins for row in bulletin.repairs),
         certificates=tuple(dict.fromkeys(row for bulletin in bulletins for row in bulletin.certificates)),
-        fanout=tuple(text for bulletin in bulletins for text in bulletin.fanout),
+        modes=tuple(row for bulletin in bulletins for row in bulletin.modes),
         client_issuers=tuple(one for bulletin in bulletins for one in bulletin.client_issuers),
         server_names=tuple(name for bulletin in bulletins for name in bulletin.server_names),
         alerts=tuple(dict.fromkeys(text for bulletin in bulletins for text in bulletin.alerts)),

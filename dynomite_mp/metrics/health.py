@@ -98,8 +98,8 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
 def synced(node: NodeMetrics, now_ns: int) -> Verdict:
     """Synced means that the node is ready, and that its replicas count towards their shards' quorums."""
     verdict = ready(node, now_ns)
-    is_filling = not node.cluster.replicas and node_state(node) is NodeState.RESUMING  # under fan-out
-    if verdict.good and (is_filling or not node.total("replicas_synced")):
+    is_resuming = not node.cluster.replicas and node_state(node) is NodeState.RESUMING  # without the log
+    if verdict.good and (is_resuming or not node.total("replicas_synced")):
         return Verdict(False, (*verdict.reasons, NOT_SYNCED))
     return verdict
 

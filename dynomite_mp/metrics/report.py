@@ -158,7 +158,7 @@ def report_of(node: NodeMetrics, topology: Topology, now_ns: int, now_s: float) 
         mismatches=tuple(
             f"{peer.address} {peer.last_error}" for peer in peers if peer.last_error.startswith((REFUSED, DISAGREES))
         ),
-        alerts=(*node.cluster.alerts, *(f"replicates by fan-out, because {why}" for why in node.cluster.fanout)),
+        alerts=(*node.cluster.alerts, *(f"replicates by fan-out, because {one.reason}" for one in node.cluster.modes)),
         unclean_elections=node.total("log_unclean_elections"),
         cannot_serve=bool(node.total("cannot_serve")),
         recoveries=() if is_outdated else node.cluster.recoveries,

@@ -196,8 +196,8 @@ def second_look(slab: Slab, first: "tuple[Usage, Mapping[str, int], float]", *, 
         homes=node.cluster.homes,
         conflict_counts=node.cluster.conflict_counts,
         conflicts=node.cluster.conflicts,
-        replication="fanout" if node.cluster.fanout else "log" if node.cluster.replicas else "none",
-        fanout_reason="".join(node.cluster.fanout),
+        replication=node.cluster.mode.name,
+        fanout_reason=node.cluster.mode.reason,
         has_hung_datastore=not stale and (bool(datastore_problems(node)) or is_stalled(node)),
     )
 

@@ -8,8 +8,7 @@ protocol.memcache has the wire format, and datastore.question runs the queries.
 
 import itertools
 import re
-import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any, Final, Self
 from urllib.parse import unquote_to_bytes
@@ -82,7 +81,8 @@ class Memcache:
     ping = limits = b"version\r\n"
     upgrade = b""
 
-    def __init__(self) -> None:
+    def __init__(self, unix_time_s: Callable[[], float]) -> None:
+        self._unix_time_s = unix_time_s
         self._lists: dict[int, Listing] = {}
         self._numbers = itertools.count()
 
@@ -214,7 +214,7 @@ class Memcache:
         (reply,) = yield Requests((items.peek(key),), 1)
         if not reply.startswith((b"VA ", b"EN")):
             return None
-        item = items.item_in(reply, int(time.time()))
+        item = items.item_in(reply, int(self._unix_time_s()))
         return Value(item.value, item.expiry * 1000 or -1, b"%d" % item.flags) if item else Value(None, -1)
 
     elements = value

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from dynomite_mp.enums import Consistency, NodeState
 from dynomite_mp.errors import DynomiteError
-from dynomite_mp.ipc.bulletin import STUCK_SWITCH, RepairRow
+from dynomite_mp.ipc.bulletin import RepairRow
 from dynomite_mp.log import LEVEL_MAX, LEVEL_MIN
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.metrics import health
@@ -118,6 +118,7 @@ class RestService:
         self._source = source
         self._settings = settings
         self._link = link
+        self.elect: Callable[[], Awaitable[tuple[int, str]]] | None = None
         self.ask_topology: Callable[[str, str], Awaitable[tuple[int, str]]] | None = None
 
     # -- reading
@@ -348,12 +349,9 @@ class RestService:
         return done if is_dry_run else await self._set("recover", json.dumps([verb, names]), done)
 
     async def force_election(self, words: Words) -> Answer:
-        """Under fan-out, only a stuck switch may be forced. Before the switch, an absent node may be pinned."""
-        if any(why.endswith(STUCK_SWITCH) for why in self._source.figures().cluster.fanout):
-            return await self._set("election", "force")
-        if self.ask_topology is None:
+        if self.elect is None:
             return Answer.text("this node has no replication log; see `replication:`\n", 409)
-        status, body = await self.ask_topology("log", "election")
+        status, body = await self.elect()
         return OK if status == 200 else Answer.text(f"{body}\n", status)
 
     async def set_state(self, words: Words) -> Answer:

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.compat import stored_phase
+from dynomite_mp.compat.switch import STUCK_SWITCH
 from dynomite_mp.config.settings import told
 from dynomite_mp.ipc.proxies import IoProxy, SupervisorProxy
 from dynomite_mp.ipc.slab import Slab
@@ -132,7 +133,7 @@ class AdminWorker(Worker):
         )  # fmt: skip
         self._watch.datastore.start()
         service = RestService(self._source, self.settings, self.link, self._backups, self._watch)
-        service.ask_topology = self._topology.ask
+        service.ask_topology, service.elect = self._topology.ask, self._force_election
         self._http = HttpServer(
             service,
             self.config.admin_token,
@@ -148,6 +149,17 @@ class AdminWorker(Worker):
         for sock in self.context.sockets:
             serve = loop.create_unix_server if sock.family == socket.AF_UNIX else loop.create_server
             self._listeners.append(await serve(self._http, sock=sock, **(_https() if self.config.stats_tls else {})))
+
+    async def _force_election(self) -> tuple[int, str]:
+        """Force the log's election, or a stuck switch. Before the switch, an absent node may be pinned to fan-out."""
+        assert self._source is not None
+        if not self._source.figures().cluster.mode.reason.endswith(STUCK_SWITCH):
+            return await self._topology.ask("log", "election")
+        try:
+            await self.link.set("election", "force")
+        except CommandRefused as refused:
+            return refused.status, refused.sentence
+        return 200, ""
 
     async def drain(self, deadline_s: float) -> None:
         for listener in self._listeners:

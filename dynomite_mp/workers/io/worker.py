@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from dynomite_mp.compat.commands import FanoutCommands
 from dynomite_mp.compat.netflix.node_key import node_key
 from dynomite_mp.compat.replication_mode import ReplicationMode
 from dynomite_mp.config.reading import Config
@@ -169,6 +170,7 @@ class IoWorker(Worker):
         parts = self._path, self._sessions, self._broadcasts, self.config, context.datastore
         is_redis, more = self.config.data_store is DataStore.REDIS, (self._watch, context.data_dir, self.slab.count)
         self._dispatcher = Dispatcher(*parts, *more) if is_redis else MemcacheDispatcher(*parts)
+        self._dispatcher.context.compat = FanoutCommands(self._dispatcher.context)
         self._dispatcher.context.is_moving = lambda: self._moves.is_moving()
         self._dispatcher.context.has_objection = lambda: self._moves.has_objection()
         self._configure(self.config)
@@ -320,7 +322,7 @@ class IoWorker(Worker):
         self._broadcasts.expire()
         # All io workers see the same members, so only the first reports them.
         links = Bulletin(self._members if self.context.index == 0 else (), peer_rows(self._shown_links()))
-        links = replace(self._log.report(links), fanout=(self._mode.obstacle,) if self._mode.obstacle else ())
+        links = replace(self._log.report(links), modes=self._mode.rows())
         alerts, names = (*SECURITY.alerts(), *self._moves.tick()), self._listeners.server_names
         links = replace(links, client_issuers=self._listeners.client_issuers)
         self.slab.post(encode(replace(links, alerts=alerts, certificates=SECURITY.certificates(), server_names=names)))

@@ -251,7 +251,7 @@ class BlockedClients:
     async def _attempt_all(self, session: Session, form: Blocking) -> bytes:
         """Try all keys in one step, and return the client's reply. Return b"" if the keys must be tried one by one."""
         context, command_path = self._context, self._context.command_path
-        if len(form.keys) < 2 or not (command_path.is_logged or context.is_alone):
+        if context.compat.keys_in_one_step(form.keys) < 2:
             return b""
         names = [named(session.database, key) for key in form.keys]
         if len(set(map(command_path.group_of, names))) > 1:

@@ -23,6 +23,7 @@ from dynomite_mp.protocol.redis.replies import error_line, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shard_counts, shards_of
 from dynomite_mp.workers.cluster_view import token_of
+from dynomite_mp.workers.io.commands.compat_commands import CompatCommands
 from dynomite_mp.workers.io.commands.sessions import Session
 from dynomite_mp.workers.io.path.command_path import CommandPath
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
@@ -82,6 +83,7 @@ class CommandContext:
         self.command_path = command_path
         self.broadcasts = broadcasts
         self.config = config
+        self.compat = CompatCommands()
         self.loop = asyncio.get_running_loop()
         self.is_alone = True
         self.has_one_owner = True  # every rack has a single node
@@ -116,21 +118,18 @@ class CommandContext:
 
     def whom_to_tell(self, session: Session | None) -> str:
         """Address a broadcast for this client to all nodes. At a local level only this datacenter answers."""
-        is_local = self._is_local(session.write_consistency if session else None)
-        return ALL_NODES_LOCAL_ANSWERS if is_local else ALL_NODES
+        return self._audience(session.write_consistency if session else None, ALL_NODES_LOCAL_ANSWERS)
 
     def whom_to_ask(self, session: Session | None) -> str:
         """Address a question of this client: to this datacenter at a local level, or else to all nodes."""
-        is_local = self._is_local(session.read_consistency if session else None)
-        return OWN_DATACENTER if is_local else ALL_NODES
+        return self._audience(session.read_consistency if session else None, OWN_DATACENTER)
 
     def answering(self, whom: str) -> int:
         """Return how many nodes answer a broadcast to this audience if all of them are reachable."""
         return 1 if whom == OWN_NODE else self.nodes if whom == ALL_NODES else len(self.near)
 
-    def _is_local(self, level: Consistency | None) -> bool:
-        """With `fanout`, these replies cover all datacenters at every level, as in earlier releases."""
-        return self.command_path.is_logged and level is not Consistency.DC_EACH_SAFE_QUORUM
+    def _audience(self, level: Consistency | None, local: str) -> str:
+        return ALL_NODES if level is Consistency.DC_EACH_SAFE_QUORUM else self.compat.audience(local)
 
     def send(self, session: Session | None, asked: bytes, database: int = 0) -> asyncio.Future[bytes]:
         """Send a request with the session's protocol and consistency levels, and return a future for the reply."""

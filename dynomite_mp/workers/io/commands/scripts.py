@@ -122,7 +122,7 @@ class Scripts:
         # With slots, KEYS and SCAN are about one node outside scripts too, as in Redis Cluster.
         is_sharded = not (context.has_one_owner or config.cluster_mode is ClusterMode.SLOTS)
         is_logged = context.command_path.is_logged
-        has_remote = len(context.near) < context.nodes and is_logged
+        has_remote = bool(context.compat.log_receivers(context.remote))
         flushed = SECURITY.first_foreign_database or (config.databases if config.leaves_databases else 0)
         if not (is_sharded or is_logged or flushed):
             return words

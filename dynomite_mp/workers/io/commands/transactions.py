@@ -9,7 +9,6 @@ own rack may still be missing a write from before the WATCH.
 
 import asyncio
 import secrets
-import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
@@ -158,11 +157,6 @@ class Transactions:
 
     # ---- executing
 
-    @property
-    def _sets_deadlines(self) -> bool:
-        """Whether this node's clock turns an expiry into a deadline. With the log, the leader's clock does."""
-        return not (self._context.is_alone or self._context.command_path.is_logged)
-
     def _multi(self, session: Session, _words: list[bytes]) -> bytes:
         if session.queued:
             return b"-ERR MULTI calls can not be nested\r\n"
@@ -188,7 +182,7 @@ class Transactions:
             return None
         if context.config.distinct_errors:  # the reply must be inspected
             return None
-        keys, requests = packed(queued.commands, int(time.time() * 1000) if self._sets_deadlines else 0) or ((), ())
+        keys, requests = packed(queued.commands, context.compat.expiry_base_ms()) or ((), ())
         if not keys and command_path.is_logged:
             return self._with_scripts_or_messages(session, queued)
         if not self._have_one_owner(session, keys):
@@ -260,7 +254,7 @@ class Transactions:
 
     async def _share_out(self, session: Session, queued: Queued, parts: dict[Owner, Part]) -> bytes:
         """Assign each datastore command to its owner's part. Return an error, or empty bytes on success."""
-        database, now_ms = session.database, int(time.time() * 1000)
+        database, now_ms = session.database, self._context.compat.expiry_base_ms()
         of_all_keys = b""
         for place, (row, words) in enumerate(queued.commands):
             if row.name == "select" and isinstance(chosen := self._sessions.database_of(words[1]), int):
@@ -278,7 +272,7 @@ class Transactions:
                 continue
             if row.name == "randomkey" and not database and self._context.positions:
                 asked = RANDOM_KEY
-            is_as_asked = not self._sets_deadlines or isinstance(row, Described) or row.resp3_shape == "script"
+            is_as_asked = not now_ms or isinstance(row, Described) or row.resp3_shape == "script"
             pieces = [(names, asked if is_as_asked else expiry.absolute(asked, now_ms))]
             if len({self._owner_of(database, name) for name in names}) > 1:
                 if not (each := transactions.by_key(row, words)):

@@ -1,21 +1,16 @@
 """WAIT: counts the racks of this datacenter that have all earlier writes, minus one.
 
-Every io worker reports the nodes for which such a write is still in flight or was missed. A rack counts if all of its
-io workers answer and none of its nodes is reported. Writes therefore pay nothing for a WAIT that may follow. The count
-may be too low, because it covers the writes of all clients.
-
-With the replication log, WAIT counts the in-sync replicas.
+With the replication log, those are the in-sync replicas. Without it, every io worker reports the nodes for which a
+write is still in flight or was missed, and compat.commands counts the other racks.
 """
 
 import asyncio
 import contextlib
 import time
-from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Final
 
 from dynomite_mp.membership.places import place_of
-from dynomite_mp.protocol.dnode.questions import OWN_DATACENTER
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import integer_of
 from dynomite_mp.workers.io.commands.context import CommandContext, Handlers, Later
@@ -61,16 +56,7 @@ class Wait:
             serial, copies = await self._context.copies(serial)
             yield max(copies - 1, 0)
         while True:
-            yield await self._count(began_ns)
-
-    async def _count(self, began_ns: int) -> int:
-        said = await self._context.broadcasts.ask(OWN_DATACENTER, "lagging", time.monotonic_ns() - began_ns)
-        answers = Counter(place for place, _, _ in said)
-        level = {place for place, workers, _ in said if answers[place] == workers}
-        level -= {place for _, _, lagging in said for place in lagging}
-        near = self._context.near
-        racks = {node.rack for node in near} - {node.rack for node in near if place_of(node) not in level}
-        return max(len(racks) - 1, 0)
+            yield await self._context.compat.count_replicas(began_ns)
 
     def _lagging(self, ago_ns: int) -> tuple[str, int, list[str]]:
         context = self._context

@@ -19,6 +19,7 @@ from typing import Any, Self
 
 import hiredis
 
+from dynomite_mp.compat.commands import FanoutCommands
 from dynomite_mp.config import defaults
 from dynomite_mp.config.reading import Address
 from dynomite_mp.datastore.dialect import DIALECTS
@@ -199,6 +200,7 @@ class Stage:
         sources = Sources(defaults, lambda: None, list, lambda: True, lambda: True, lambda: False, lambda: False)
         watch = ServiceWatch(sources, broadcasts, self.slab, is_first=True)
         self.dispatcher = Dispatcher(self.path, self.sessions, broadcasts, defaults(), address, watch)
+        self.dispatcher.context.compat = FanoutCommands(self.dispatcher.context)
         for group in (0, 1):
             for index in range(self._connections):
                 link = DatastoreLink(self.path, self._loop, address, REDIS, group, index, self._on_change)
