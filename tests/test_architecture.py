@@ -58,11 +58,13 @@ KNOWS_MODE = ("compat.", "config.")
 LOGGED, ALONE = r"(?<![\w.])[\w.]*is_logged", r"(?<![\w.])[\w.]*is_alone"
 REPLICATED = r"(?<![\w.])([\w.]*(has_replicas(\(\w*\))?|\.remote)|len\([\w.]*near\) < [\w.]*nodes)"
 MODE = re.compile(
-    r"\b(fans_out|has_primary|has_c_nodes|config\.has_log|Replication\.(LOG|FANOUT)|stored_phase)\b"
+    r"\b(fans_out|has_primary|has_netflix_nodes|config\.has_log|Replication\.(LOG|FANOUT)|stored_phase)\b"
     r'|\.replication (is|==|!=)|(==|!=) "fanout"|"fanout" if|(?<!compat)\.fanout\b|\bmode\.name (==|!=|in)'
     r"|\b(if|not|and|or) [\w.()]*\.(modes|mode\.reason)\b"
-    # "Other nodes, but no log" is fan-out under another name.
-    rf"|{LOGGED} or {ALONE}|{ALONE} or {LOGGED}|not {LOGGED} and not {ALONE}|not {ALONE} and not {LOGGED}"
+)
+# "Other nodes, but no log" is fan-out under another name.
+INDIRECT_MODE = re.compile(
+    rf"{LOGGED} or {ALONE}|{ALONE} or {LOGGED}|not {LOGGED} and not {ALONE}|not {ALONE} and not {LOGGED}"
     rf"|{LOGGED} and {REPLICATED}|{REPLICATED} and (not )?{LOGGED}"
 )
 
@@ -248,7 +250,7 @@ def mode_tests(tree: Tree) -> list[str]:
         for path in tree.files
         if tree.name(path) not in WIRING and not tree.name(path).startswith(KNOWS_MODE)
         for number, line in enumerate(path.read_text().split("\n"), 1)
-        if (match := MODE.search(line))
+        if (match := MODE.search(line) or ("is_logged" in line and INDIRECT_MODE.search(line)))
     ]
 
 

@@ -15,7 +15,7 @@ SERVING: Final = "serving"  # the role of a working replica in a cluster without
 def has_begun_sync(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
     """Return whether a node has begun a full sync between two answers to /backup/node.
 
-    A sync can begin and end between two checks of the node's state, and its datastore lacks keys meanwhile.
+    A sync can begin and end between two checks of the node's state, and its datastore is missing keys meanwhile.
     """
     return bool(now.get("last_sync")) and now["last_sync"] != before.get("last_sync")
 

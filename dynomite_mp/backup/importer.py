@@ -272,7 +272,7 @@ class Importer:
             self._progress.wait(0 if any(has_worked) and unreached else IDLE_S)  # waiting makes batches larger
 
     def _refuse_stale_sources(self) -> None:
-        """A replica that has lost its primary looks idle, but lacks the primary's last writes."""
+        """A replica that has lost its primary looks idle, but is missing the primary's last writes."""
         for source in self._sources:
             if source.ask(lambda server: server.info("replication").get("master_link_status", "up")) != "up":
                 raise BackupError(

@@ -55,7 +55,7 @@ class Replica:
         self._heard_s = time.monotonic()
 
     def _psync(self, options: list[tuple[str, str, int]]) -> list[bytes]:
-        # With `eof` the server writes no file. Older servers refuse options that they lack, which does no harm.
+        # With `eof` the server writes no file. Older servers refuse options that they do not know, which does no harm.
         capabilities = "REPLCONF", "capa", "eof", "capa", "psync2"
         self.connection.pipeline([capabilities, ("REPLCONF", "version", VALKEY_VERSION), *options])
         self.connection.send(request("PSYNC", self.replication_id, self.offset + 1))

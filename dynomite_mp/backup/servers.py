@@ -23,7 +23,7 @@ from dynomite_mp.protocol.redis.snapshot import RdbEntry
 SCAN_KEYS: Final = 1000
 FETCH_BYTES: Final = 2 << 20
 OLDEST_RDB_VERSION: Final = 9
-STREAMS_WITH_COUNTERS: Final = (19, 21)  # RDB types whose portable form lacks only when a consumer was last active
+STREAMS_WITH_COUNTERS: Final = (19, 21)  # RDB types whose portable form omits only when a consumer was last active
 NEWER_STREAMS: Final = {26: (8, 6), 27: (8, 8)}  # RDB types, and the first Redis that loads each
 CRAWLER_TRIES, CRAWLER_WAIT_S = 240, 0.25  # memcached runs one crawl at a time
 ITEM_KEY_BYTES: Final = 250

@@ -1,6 +1,6 @@
 """A client that knows the cluster: each request goes to the owner of its key, in the nearest rack that answers.
 
-    DynoRedis, DynoMemcache --> gateway: interceptors, figures --> commands: keys, pieces --> batches: parts, retries
+    DynoRedis, DynoMemcache --> gateway: interceptors, statistics --> commands: keys, pieces --> batches: parts, retries
                                                                                                  |
               discovery, suppliers --> cluster: who is there, health --> ring: whose key --> pool: lines to one host
 

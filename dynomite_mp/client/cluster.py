@@ -307,8 +307,8 @@ class Cluster:
             raise ValueError(f"{name!r} names {len(found)} hosts; write one of {', '.join(self.pools)}")
         return found[0]
 
-    def figures(self) -> dict[str, Any]:
-        return self.stats.figures({address: pool.figures() for address, pool in self.pools.items()})
+    def statistics(self) -> dict[str, Any]:
+        return self.stats.statistics({address: pool.statistics() for address, pool in self.pools.items()})
 
     async def view(self) -> dict[str, dict[str, dict[int, tuple[str, State]]]]:
         """By datacenter, rack and token."""

@@ -77,7 +77,7 @@ class Discovery:
             document = await line.topology()
         except LOGIN:
             raise
-        except (redis.ResponseError, redis.ConnectionError):  # a C node closes over a command that it does not know
+        except (redis.ResponseError, redis.ConnectionError):  # Netflix Dynomite closes on an unknown command
             document = None
         finally:
             await line.close()

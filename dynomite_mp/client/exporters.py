@@ -1,4 +1,4 @@
-"""A client's figures for Prometheus and for OpenTelemetry; they are read when somebody asks."""
+"""A client's statistics for Prometheus and for OpenTelemetry; they are read when somebody asks."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Where every operation of a client passes: its interceptors, then its plan and its batches, then its figures."""
+"""Where every operation of a client passes: its interceptors, then its plan and its batches, then its statistics."""
 
 import itertools
 import time

@@ -1,4 +1,4 @@
-"""Who is in a cluster, and the three documents that say so: a node's, a C node's and dynomite-manager's."""
+"""Who is in a cluster, and the three documents that say so: a node's, Netflix Dynomite's and dynomite-manager's."""
 
 import json
 from dataclasses import dataclass, replace
@@ -65,7 +65,7 @@ def described(document: bytes | str, asked: Host) -> Topology:
 
 
 def _nested(found: dict[str, Any], asked: Host) -> Topology:
-    """A C node names neither its client port nor its hash."""
+    """A Netflix Dynomite node names neither its client port nor its hash."""
     racks = [(dc["name"], rack) for dc in found["dcs"] for rack in dc["racks"]]
     servers = [(datacenter, rack["name"], one) for datacenter, rack in racks for one in rack["servers"]]
     servers = [(datacenter, rack, one | one.get("advertised", {})) for datacenter, rack, one in servers]

@@ -161,7 +161,7 @@ class DynoMemcache:
 
     def stats(self) -> dict[str, Any]:
         """Of this client."""
-        return self._cluster.figures()
+        return self._cluster.statistics()
 
     def close(self) -> None:
         finish(self._cluster.close())

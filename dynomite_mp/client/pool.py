@@ -142,7 +142,7 @@ class HostPool:
         while lease := self._take():
             await self._close(lease)
 
-    def figures(self) -> dict[str, Any]:
+    def statistics(self) -> dict[str, Any]:
         host = self.host
         place = {"datacenter": host.datacenter, "rack": host.rack, "tokens": list(host.tokens)}
         return {**place, "state": self.state.name, **self.counts, "busy": len(self._busy), "idle": len(self._idle)}

@@ -266,7 +266,7 @@ class DynoRedis(redis.Redis):
         return [one.host for one in (*replicas.near, *replicas.remote)]
 
     def stats(self) -> dict[str, Any]:
-        return self.connection_pool.cluster.figures()
+        return self.connection_pool.cluster.statistics()
 
 
 class DynoPipeline(Pipeline):

@@ -25,7 +25,7 @@ class Latencies:
         self._counts[bisect_left(BOUNDS_US, seconds * 1e6)] += 1
         self.total_s += seconds
 
-    def figures(self) -> dict[str, float]:
+    def statistics(self) -> dict[str, float]:
         """Microseconds; a percentile is the upper bound of its bucket, a fifth too high at most."""
         below = list(accumulate(self._counts))
         count = below[-1]
@@ -44,8 +44,8 @@ class Stats:
         is_known = name in self._operations or len(self._operations) < OPERATIONS_MOST
         return self._operations[name if is_known else "OTHER"]
 
-    def figures(self, hosts: dict[str, dict[str, Any]]) -> dict[str, Any]:
-        counts, waits = self.counts, self.borrowing.figures()
+    def statistics(self, hosts: dict[str, dict[str, Any]]) -> dict[str, Any]:
+        counts, waits = self.counts, self.borrowing.statistics()
         up = sum(host["state"] == "ACTIVE" for host in hosts.values())
         pool = {
             **counts,
@@ -58,5 +58,5 @@ class Stats:
             "HostUpCount": up,
             "HostDownCount": len(hosts) - up,
         }
-        operations = {name: one.figures() for name, one in sorted(self._operations.copy().items())}
+        operations = {name: one.statistics() for name, one in sorted(self._operations.copy().items())}
         return {"pool": pool, "hosts": hosts, "ops": operations}

@@ -64,7 +64,7 @@ class Mode(NamedTuple):
 
     has_log: bool
     has_primary: bool = False
-    has_c_nodes: bool = False
+    has_netflix_nodes: bool = False
     has_older_remote: bool = False
     """A node of another datacenter supports neither transactions nor databases."""
 
@@ -278,9 +278,11 @@ class ReplicationMode:
         earlier = [name for name, report in reports.items() if report.release is Release.EARLIER]
         self.catch_up.earlier = {addresses[name].encode() for name in earlier}
         met = [link for link in links if link.times_up]
-        has_c_nodes = not all(link.is_ours for link in met)
-        has_primary = not has_c_nodes and all(link.takes_errands for link in met if link.same_dc)
-        self._set_mode(Mode(False, has_primary, has_c_nodes, any(link.is_older for link in met if not link.same_dc)))
+        has_netflix_nodes = not all(link.is_ours for link in met)
+        has_primary = not has_netflix_nodes and all(link.takes_errands for link in met if link.same_dc)
+        self._set_mode(
+            Mode(False, has_primary, has_netflix_nodes, any(link.is_older for link in met if not link.same_dc))
+        )
 
     # ---- the peers
 
@@ -348,7 +350,7 @@ class ReplicationMode:
         topology, state, mode = self._topology, self.fanout.state, self.mode
         assert topology is not None
         state.fans_out = has_replicas(topology) and not mode.has_log
-        state.has_primary, state.has_c_nodes = state.fans_out and mode.has_primary, mode.has_c_nodes
+        state.has_primary, state.has_netflix_nodes = state.fans_out and mode.has_primary, mode.has_netflix_nodes
         self._mesh.set_primary_links(self._is_first and state.has_primary)
         if mode.has_log:
             self.catch_up.end()

@@ -141,7 +141,7 @@ class Conflicts(Protocol):
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         """The writes that merge one of the other side, where the key had `deadline`. None: no rule applies.
 
-        With the timestamp 0, the write is repeated on top of a whole value that lacks it."""
+        With the timestamp 0, the write is repeated on top of a whole value that is missing it."""
 
     def label(self, write: Write) -> str:
         """Concurrent writes with the same label are merged to the same value in any order. Empty: with no other."""

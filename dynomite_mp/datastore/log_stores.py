@@ -26,7 +26,7 @@ class LogStore(NamedTuple):
     statistics: bytes
     """The request whose reply has the number and the size of the keys."""
     missing_database: Callable[[int], Job[int]] | None = None
-    """Finds the first of so many databases that the datastore lacks, or 0. None: this kind has no databases."""
+    """Finds the first of so many databases that the datastore is missing, or 0. None: this kind has no databases."""
 
 
 LOG_STORES: Final[Mapping[DataStore, LogStore]] = {

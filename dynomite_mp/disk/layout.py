@@ -142,7 +142,7 @@ def value_bytes(record: bytes | None) -> int:
 
 
 def begun(segment: int, checkpoint: bytes = b"") -> tuple[bytes, bytes]:
-    """Return the first change of a checkpoint. The engine lacks the rest while its state has an earlier segment."""
+    """Return a checkpoint's first change. The engine is missing the rest while its state has an earlier segment."""
     return BEGUN_ROW, segment.to_bytes(8, "little") + checkpoint
 
 

@@ -367,7 +367,7 @@ class OtherCommands:
         for name, value in ((b"run_id", self._data.state.identity), (b"process_id", str(os.getpid()))):
             text = re.sub(rb"(?m)^%b:\w*" % name, b"%b:%b" % (name, value.encode()), text)
         if b"# Persistence\r\n" in text:
-            lines = "".join(f"disk_{name}:{value}\r\n" for name, value in self._upkeep.figures().items())
+            lines = "".join(f"disk_{name}:{value}\r\n" for name, value in self._upkeep.statistics().items())
             text = text.replace(b"# Persistence\r\n", b"# Persistence\r\n" + lines.encode())
         if b"# Keyspace\r\n" in text:
             text = text.replace(b"# Keyspace\r\n", b"# Keyspace\r\n" + b"".join(self._keyspace()))

@@ -114,7 +114,7 @@ class Upkeep:
         self._drop()
         self._convert()
 
-    def figures(self) -> dict[str, object]:
+    def statistics(self) -> dict[str, object]:
         """Return the statistics for INFO."""
         data, records = self._data, self._records
         return {

@@ -58,7 +58,7 @@ class ValueLimit:
 
     def returned(self, name: Name) -> None:
         self._unmeasured.discard(name)
-        self._used_bytes = 0  # the next check must not take the freed memory for a lack of growth
+        self._used_bytes = 0  # the next check must not take the freed memory for no growth
 
     def written(self, names: Iterable[Name]) -> None:
         """Note the writes of a batch, before they are journaled. Raise StoreError if a value cannot be stored."""

@@ -196,7 +196,7 @@ class Workbench:
         *queued, result = self.ask([*head, *requests, EXEC], protocol)[len(head) :]
         if not is_error(result):
             return elements_of(result)[1:]
-        # The requests may be of different clients, so a command that the server lacks must not abort the others.
+        # The requests may be of different clients, so a command that the server is missing must not abort the others.
         accepted = [one for one, reply in zip(requests, queued, strict=True) if not is_error(reply)]
         assert len(accepted) < len(requests), result
         replies = iter(self.execute(database, accepted, protocol, at_ms=at_ms))

@@ -106,7 +106,7 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("client_hard_limit_closes", "clients closed past client_hard_limit_bytes"),
     _gauge("client_in_queue_bytes", "request bytes of clients waiting for their targets"),
     _gauge("client_out_queue_bytes", "reply bytes not yet sent to clients"),
-    _count("accept_pauses", "times accepting paused for lack of file descriptors"),
+    _count("accept_pauses", "times accepting paused because no file descriptor was free"),
     _count("fragments", "parts of multi-key requests that were split over several owners"),
     _count("lead_executed", "under fan-out, writes that this node executed as the primary"),
     _count("lead_effects", "under fan-out, effects that this node replicated as the primary"),
@@ -203,8 +203,8 @@ COUNTERS: Final[tuple[Counter, ...]] = (
     _count("read_repairs", "obsolete, and always 0"),
     _count("read_repair_keys_differing", "obsolete, and always 0", _REPLICATION),
     _count("read_repair_keys_mended", "obsolete, and always 0", _REPLICATION),
-    # shards
-    _count("shard_requests_sent", "requests handed to the io worker that owns the key's shard"),
+    # between io workers
+    _count("shard_requests_sent", "requests handed to the io worker that serves the key"),
     _count("shard_requests_received", "requests taken from other io workers"),
     _count("shard_replies_sent", "answers handed to other io workers"),
     _count("shard_replies_received", "answers taken from other io workers"),

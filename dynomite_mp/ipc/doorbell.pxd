@@ -21,7 +21,7 @@ cdef class Doorbell:
     cdef Py_buffer view
     cdef bint mapped
 
-    # producer: after publishing; fence, then write the eventfd only if the consumer sleeps
+    # producer: after committing; fence, then write the eventfd only if the consumer sleeps
     cdef void c_ring(self) noexcept nogil
     # consumer: raise the flag, fence, look at every watched ring; 1 = sleep, 0 = flag lowered again, go on draining
     cdef bint c_prepare_sleep(self) noexcept nogil

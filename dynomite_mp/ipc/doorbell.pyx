@@ -5,7 +5,7 @@ side stores one word and then looks at the other's; the fence between the two is
 impossible: at least one of the two sees the other's store.
 
     producer                                     consumer
-    1  publish: producer_pos = p (release)       1  sleeping = 1
+    1  commit:  producer_pos = p (release)       1  sleeping = 1
     2  fence                                     2  fence
     3  sleeping? -> write the eventfd            3  any ring with producer_pos != consumer_pos?
                                                     -> sleeping = 0, go on draining
@@ -86,7 +86,7 @@ cdef class Doorbell:
         self.watched_count += 1
 
     def ring(self):
-        """Producer, after publishing: wake the consumer if it sleeps."""
+        """Producer, after committing: wake the consumer if it sleeps."""
         self.c_ring()
 
     def prepare_sleep(self):

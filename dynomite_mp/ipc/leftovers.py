@@ -1,4 +1,4 @@
-"""What the io workers of a killed node had published for its replication process, and nobody had taken.
+"""What the io workers of a killed node had committed for its replication process, and nobody had taken.
 
 A client may have its answer while the record that brings its write to other datacenters is still in a ring. When all
 processes die at that moment, the shared memory outlives them, as the counters do, until the node is started again:

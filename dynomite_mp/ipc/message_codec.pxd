@@ -13,12 +13,12 @@ cdef enum:                        # message ids, as in messages.py
     MESSAGE_REPLICATE = 0x50
     MESSAGE_HINT = 0x51
     MESSAGE_REPLICA_REPLY = 0x58
-    MESSAGE_SHARD_REQUEST = 0x60
-    MESSAGE_SHARD_REPLY = 0x61
+    MESSAGE_WORKER_REQUEST = 0x60
+    MESSAGE_WORKER_REPLY = 0x61
 
 cdef enum:
-    SHARD_REQUEST_HEAD_BYTES = 29
-    SHARD_REPLY_HEAD_BYTES = 20
+    WORKER_REQUEST_HEAD_BYTES = 29
+    WORKER_REPLY_HEAD_BYTES = 20
     REPLICA_REPLY_HEAD_BYTES = 25
     REPLICATE_HEAD_BYTES = 85
     HEAD_BYTES_MAX = 96
@@ -34,14 +34,14 @@ cdef enum:                          # Replicate.need_ack: what the other datacen
     ACK_ANY = 4                     # any one of them carries it out; its reply
 
 
-cdef struct ShardRequest:
+cdef struct WorkerRequest:
     uint64_t req_id
     uint32_t flags
     uint64_t deadline_ms
     const char* request
     uint32_t request_len
 
-cdef struct ShardReply:
+cdef struct WorkerReply:
     uint64_t req_id
     uint32_t status               # EXTENSION_* of protocol.dnode.header
     const char* reply
@@ -60,7 +60,7 @@ cdef struct Replicate:
     uint32_t origin_boot
     uint32_t origin_worker
     uint64_t sequence
-    uint64_t stamp
+    uint64_t timestamp
     uint32_t conflict_class
     uint32_t token
     uint64_t dc_mask
@@ -77,20 +77,20 @@ cdef struct Hint:
     uint32_t origin_boot
     uint32_t origin_worker
     uint64_t sequence
-    uint64_t stamp
+    uint64_t timestamp
     uint32_t conflict_class
     uint32_t token
     const char* request
     uint32_t request_len
 
 
-cdef size_t encode_shard_request_head(
+cdef size_t encode_worker_request_head(
     char* out, uint64_t req_id, uint32_t flags, uint64_t deadline_ms, uint32_t bin_len) noexcept nogil
-cdef int decode_shard_request(const char* p, size_t n, ShardRequest* out) noexcept nogil
+cdef int decode_worker_request(const char* p, size_t n, WorkerRequest* out) noexcept nogil
 
-cdef size_t encode_shard_reply_head(
+cdef size_t encode_worker_reply_head(
     char* out, uint64_t req_id, uint32_t status, uint32_t bin_len) noexcept nogil
-cdef int decode_shard_reply(const char* p, size_t n, ShardReply* out) noexcept nogil
+cdef int decode_worker_reply(const char* p, size_t n, WorkerReply* out) noexcept nogil
 
 cdef size_t encode_replica_reply_head(
     char* out, uint64_t req_id, uint32_t dc_index, uint32_t status, uint32_t bin_len) noexcept nogil

@@ -19,7 +19,7 @@ cdef enum:
 
 
 cdef frozenset HOT_MESSAGES = frozenset(
-    (MESSAGE_SHARD_REQUEST, MESSAGE_SHARD_REPLY, MESSAGE_REPLICA_REPLY, MESSAGE_REPLICATE, MESSAGE_HINT))
+    (MESSAGE_WORKER_REQUEST, MESSAGE_WORKER_REPLY, MESSAGE_REPLICA_REPLY, MESSAGE_REPLICATE, MESSAGE_HINT))
 
 
 cdef inline char* put_u32(char* at, unsigned char marker, uint32_t value) noexcept nogil:
@@ -73,7 +73,7 @@ cdef int markers_are(const char* p, size_t n, size_t at, const char* shape, int 
     return 0
 
 
-cdef size_t encode_shard_request_head(
+cdef size_t encode_worker_request_head(
         char* out, uint64_t req_id, uint32_t flags, uint64_t deadline_ms, uint32_t bin_len) noexcept nogil:
     cdef char* at = out + 1
     out[0] = <char>(FIXARRAY + 4)
@@ -81,36 +81,36 @@ cdef size_t encode_shard_request_head(
     at = put_u32(at, UINT32, flags)
     at = put_u64(at, deadline_ms)
     put_u32(at, BIN32, bin_len)
-    return SHARD_REQUEST_HEAD_BYTES
+    return WORKER_REQUEST_HEAD_BYTES
 
 
-cdef int decode_shard_request(const char* p, size_t n, ShardRequest* out) noexcept nogil:
-    if not shape_is(p, n, b"848b", 4, SHARD_REQUEST_HEAD_BYTES):
+cdef int decode_worker_request(const char* p, size_t n, WorkerRequest* out) noexcept nogil:
+    if not shape_is(p, n, b"848b", 4, WORKER_REQUEST_HEAD_BYTES):
         return 0
     out.req_id = get_u64(p + 1)
     out.flags = get_u32(p + 10)
     out.deadline_ms = get_u64(p + 15)
     out.request_len = get_u32(p + 24)
-    out.request = p + SHARD_REQUEST_HEAD_BYTES
+    out.request = p + WORKER_REQUEST_HEAD_BYTES
     return 1
 
 
-cdef size_t encode_shard_reply_head(char* out, uint64_t req_id, uint32_t status, uint32_t bin_len) noexcept nogil:
+cdef size_t encode_worker_reply_head(char* out, uint64_t req_id, uint32_t status, uint32_t bin_len) noexcept nogil:
     cdef char* at = out + 1
     out[0] = <char>(FIXARRAY + 3)
     at = put_u64(at, req_id)
     at = put_u32(at, UINT32, status)
     put_u32(at, BIN32, bin_len)
-    return SHARD_REPLY_HEAD_BYTES
+    return WORKER_REPLY_HEAD_BYTES
 
 
-cdef int decode_shard_reply(const char* p, size_t n, ShardReply* out) noexcept nogil:
-    if not shape_is(p, n, b"84b", 3, SHARD_REPLY_HEAD_BYTES):
+cdef int decode_worker_reply(const char* p, size_t n, WorkerReply* out) noexcept nogil:
+    if not shape_is(p, n, b"84b", 3, WORKER_REPLY_HEAD_BYTES):
         return 0
     out.req_id = get_u64(p + 1)
     out.status = get_u32(p + 10)
     out.reply_len = get_u32(p + 15)
-    out.reply = p + SHARD_REPLY_HEAD_BYTES
+    out.reply = p + WORKER_REPLY_HEAD_BYTES
     return 1
 
 
@@ -144,7 +144,7 @@ cdef size_t encode_replicate_head(char* out, const Replicate* message) noexcept 
     at = put_u32(at, UINT32, message.origin_boot)
     at = put_u32(at, UINT32, message.origin_worker)
     at = put_u64(at, message.sequence)
-    at = put_u64(at, message.stamp)
+    at = put_u64(at, message.timestamp)
     at = put_u32(at, UINT32, message.conflict_class)
     at = put_u32(at, UINT32, message.token)
     at = put_u64(at, message.dc_mask)
@@ -162,7 +162,7 @@ cdef int decode_replicate(const char* p, size_t n, Replicate* out) noexcept nogi
     out.origin_boot = get_u32(p + 19)
     out.origin_worker = get_u32(p + 24)
     out.sequence = get_u64(p + 29)
-    out.stamp = get_u64(p + 38)
+    out.timestamp = get_u64(p + 38)
     out.conflict_class = get_u32(p + 47)
     out.token = get_u32(p + 52)
     out.dc_mask = get_u64(p + 57)
@@ -185,7 +185,7 @@ cdef size_t encode_hint_head(char* out, const Hint* message) noexcept nogil:
     at = put_u32(at, UINT32, message.origin_boot)
     at = put_u32(at, UINT32, message.origin_worker)
     at = put_u64(at, message.sequence)
-    at = put_u64(at, message.stamp)
+    at = put_u64(at, message.timestamp)
     at = put_u32(at, UINT32, message.conflict_class)
     at = put_u32(at, UINT32, message.token)
     put_u32(at, BIN32, message.request_len)
@@ -209,7 +209,7 @@ cdef int decode_hint(const char* p, size_t n, Hint* out) noexcept nogil:
     out.origin_boot = get_u32(p + 9)
     out.origin_worker = get_u32(p + 14)
     out.sequence = get_u64(p + 19)
-    out.stamp = get_u64(p + 28)
+    out.timestamp = get_u64(p + 28)
     out.conflict_class = get_u32(p + 37)
     out.token = get_u32(p + 42)
     out.request_len = get_u32(p + 47)
@@ -226,7 +226,7 @@ cdef size_t hint_head_of(char* head, tuple values, uint32_t value_len) except 0:
         raise OverflowError(f"a node's name of {len(node)} bytes")
     hint.node = node
     hint.node_len = <uint32_t>len(node)
-    (hint.origin_node, hint.origin_boot, hint.origin_worker, hint.sequence, hint.stamp, hint.conflict_class,
+    (hint.origin_node, hint.origin_boot, hint.origin_worker, hint.sequence, hint.timestamp, hint.conflict_class,
      hint.token) = values[2:9]
     hint.request_len = value_len
     return encode_hint_head(head, &hint)
@@ -243,17 +243,17 @@ def encode_hot(int message_id, tuple values) -> bytes:
         raise KeyError(message_id)
     value = values[len(values) - 1]
     value_len = len(value)
-    if message_id == MESSAGE_SHARD_REQUEST:
-        head_len = encode_shard_request_head(head, values[0], values[1], values[2], value_len)
-    elif message_id == MESSAGE_SHARD_REPLY:
-        head_len = encode_shard_reply_head(head, values[0], values[1], value_len)
+    if message_id == MESSAGE_WORKER_REQUEST:
+        head_len = encode_worker_request_head(head, values[0], values[1], values[2], value_len)
+    elif message_id == MESSAGE_WORKER_REPLY:
+        head_len = encode_worker_reply_head(head, values[0], values[1], value_len)
     elif message_id == MESSAGE_REPLICA_REPLY:
         head_len = encode_replica_reply_head(head, values[0], values[1], values[2], value_len)
     elif message_id == MESSAGE_HINT:
         head_len = hint_head_of(head, values, value_len)
     else:
         (replicate.req_id, replicate.origin_node, replicate.origin_boot, replicate.origin_worker, replicate.sequence,
-         replicate.stamp, replicate.conflict_class, replicate.token, replicate.dc_mask, replicate.need_ack,
+         replicate.timestamp, replicate.conflict_class, replicate.token, replicate.dc_mask, replicate.need_ack,
          replicate.deadline_ms, _) = values
         replicate.request_len = value_len
         head_len = encode_replicate_head(head, &replicate)
@@ -267,17 +267,17 @@ def decode_hot(int message_id, bytes payload) -> tuple | None:
     """Fields of a hot message, or None for a payload that its encoder would not have written."""
     cdef const char* p = PyBytes_AS_STRING(payload)
     cdef size_t n = len(payload)
-    cdef ShardRequest request
-    cdef ShardReply reply
+    cdef WorkerRequest request
+    cdef WorkerReply reply
     cdef ReplicaReply replica
     cdef Replicate write
     cdef Hint hint
-    if message_id == MESSAGE_SHARD_REQUEST:
-        if not decode_shard_request(p, n, &request):
+    if message_id == MESSAGE_WORKER_REQUEST:
+        if not decode_worker_request(p, n, &request):
             return None
         return (request.req_id, request.flags, request.deadline_ms, request.request[:request.request_len])
-    if message_id == MESSAGE_SHARD_REPLY:
-        if not decode_shard_reply(p, n, &reply):
+    if message_id == MESSAGE_WORKER_REPLY:
+        if not decode_worker_reply(p, n, &reply):
             return None
         return (reply.req_id, reply.status, reply.reply[:reply.reply_len])
     if message_id == MESSAGE_REPLICA_REPLY:
@@ -287,7 +287,8 @@ def decode_hot(int message_id, bytes payload) -> tuple | None:
     if message_id == MESSAGE_REPLICATE:
         if not decode_replicate(p, n, &write):
             return None
-        return (write.req_id, write.origin_node, write.origin_boot, write.origin_worker, write.sequence, write.stamp,
+        return (write.req_id, write.origin_node, write.origin_boot, write.origin_worker, write.sequence,
+                write.timestamp,
                 write.conflict_class, write.token, write.dc_mask, write.need_ack, write.deadline_ms,
                 write.request[:write.request_len])
     if message_id == MESSAGE_HINT:
@@ -297,6 +298,6 @@ def decode_hot(int message_id, bytes payload) -> tuple | None:
             node = hint.node[:hint.node_len].decode()
         except UnicodeDecodeError:
             return None
-        return (hint.kind, node, hint.origin_node, hint.origin_boot, hint.origin_worker, hint.sequence, hint.stamp,
+        return (hint.kind, node, hint.origin_node, hint.origin_boot, hint.origin_worker, hint.sequence, hint.timestamp,
                 hint.conflict_class, hint.token, hint.request[:hint.request_len])
     raise KeyError(message_id)

@@ -56,8 +56,8 @@ HINT: Final = 0x51
 PEER_CALL: Final = 0x53
 REPLICA_REPLY: Final = 0x58
 PEER_ANSWER: Final = 0x59
-SHARD_REQUEST: Final = 0x60
-SHARD_REPLY: Final = 0x61
+WORKER_REQUEST: Final = 0x60
+WORKER_REPLY: Final = 0x61
 HINTS_WATCH: Final = 0x65
 HINTS_EMPTY: Final = 0x66
 KEY_WANT: Final = 0x6A
@@ -174,7 +174,7 @@ _ROWS = (
             "origin_boot",
             "origin_worker",
             "sequence",
-            "stamp",
+            "timestamp",
             "conflict_class",
             "token",
             "dc_mask",
@@ -198,7 +198,7 @@ _ROWS = (
             "origin_boot",
             "origin_worker",
             "sequence",
-            "stamp",
+            "timestamp",
             "conflict_class",
             "token",
             "request",
@@ -277,22 +277,22 @@ _ROWS = (
         "the replica has all hints that were stored for it when HINTS_WATCH came",
     ),
     Message(
-        SHARD_REQUEST,
-        "shard_request",
+        WORKER_REQUEST,
+        "worker_request",
         "io > io",
         ("req_id", "flags", "deadline_ms", "request"),
         1,
-        "a request for a key whose shard another io worker owns; request is the client's original bytes",
+        "a request for a key that another io worker owns; request is the client's original bytes",
         hot=True,
         with_sender=True,
     ),
     Message(
-        SHARD_REPLY,
-        "shard_reply",
+        WORKER_REPLY,
+        "worker_reply",
         "io > io",
         ("req_id", "status", "reply"),
         3,
-        "answers a SHARD_REQUEST, with a status for a peer; dropped if its req_id is unknown",
+        "answers a WORKER_REQUEST, with a status for a peer; dropped if its req_id is unknown",
         hot=True,
         with_sender=True,
     ),

@@ -58,31 +58,31 @@ class Outbox:
             raise ValueError(f"{messages.MESSAGES[message_id].name} does not travel on {self.spec.name}")
         if self._queue:
             self.flush()
-        if not self._queue and self._publish(message_id, payload):
+        if not self._queue and self._commit(message_id, payload):
             return True
         return self._wait(message_id, payload)
 
     def flush(self) -> bool:
-        """Publish what waits, as far as there is room; True while something still waits."""
+        """Commit what waits, as far as there is room; True while something still waits."""
         while self._queue:
             message_id, payload = self._queue[0]
-            if not self._publish(message_id, payload):
+            if not self._commit(message_id, payload):
                 break
             self._queue.popleft()
             self._count_waiting(-len(payload))
         return bool(self._queue)
 
-    def _publish(self, message_id: int, payload: bytes) -> bool:
+    def _commit(self, message_id: int, payload: bytes) -> bool:
         if len(payload) > self.ring.max_record_bytes:
-            published = self._publish_spilled(message_id, payload)
+            committed = self._commit_spilled(message_id, payload)
         else:
-            published = self.ring.offer(message_id, payload)
-        if published:
+            committed = self.ring.offer(message_id, payload)
+        if committed:
             self._slab.count("messages_sent")
             self._doorbell.ring()
-        return published
+        return committed
 
-    def _publish_spilled(self, message_id: int, payload: bytes) -> bool:
+    def _commit_spilled(self, message_id: int, payload: bytes) -> bool:
         if self._spill is None or not self.ring.has_room(self.ring.max_record_bytes):
             return False
         record = self._spill.write(self.spec.index, self.ring.producer_pos, payload)
@@ -205,7 +205,7 @@ class ReplicationProxy(WorkerProxy):
         origin_boot: int,
         origin_worker: int,
         sequence: int,
-        stamp: int,
+        timestamp: int,
         conflict_class: int,
         token: int,
         dc_mask: int,
@@ -213,7 +213,7 @@ class ReplicationProxy(WorkerProxy):
         deadline_ms: int,
         request: bytes,
     ) -> bool:
-        origin = (origin_node, origin_boot, origin_worker, sequence, stamp)
+        origin = (origin_node, origin_boot, origin_worker, sequence, timestamp)
         fate = (conflict_class, token, dc_mask, need_ack, deadline_ms)
         return self._send(messages.REPLICATE, req_id, *origin, *fate, request)
 
@@ -226,12 +226,12 @@ class ReplicationProxy(WorkerProxy):
         origin_boot: int,
         origin_worker: int,
         sequence: int,
-        stamp: int,
+        timestamp: int,
         conflict_class: int,
         token: int,
         request: bytes,
     ) -> bool:
-        origin = (origin_node, origin_boot, origin_worker, sequence, stamp)
+        origin = (origin_node, origin_boot, origin_worker, sequence, timestamp)
         return self._send(messages.HINT, kind, node, *origin, conflict_class, token, request)
 
     def hints_watch(self, address: str, number: int) -> bool:
@@ -269,11 +269,11 @@ class IoProxy(WorkerProxy):
     def broadcast_answer(self, number: int, answer: bytes) -> bool:
         return self._send(messages.BROADCAST_ANSWER, number, answer)
 
-    def shard_request(self, req_id: int, flags: int, deadline_ms: int, request: bytes) -> bool:
-        return self._send(messages.SHARD_REQUEST, req_id, flags, deadline_ms, request)
+    def worker_request(self, req_id: int, flags: int, deadline_ms: int, request: bytes) -> bool:
+        return self._send(messages.WORKER_REQUEST, req_id, flags, deadline_ms, request)
 
-    def shard_reply(self, req_id: int, status: int, reply: bytes) -> bool:
-        return self._send(messages.SHARD_REPLY, req_id, status, reply)
+    def worker_reply(self, req_id: int, status: int, reply: bytes) -> bool:
+        return self._send(messages.WORKER_REPLY, req_id, status, reply)
 
 
 class Proxies:

@@ -25,7 +25,7 @@ cdef enum:
 
 
 cdef struct RecordHeader:
-    uint32_t length               # header + payload, not aligned; never 0 in a published record
+    uint32_t length               # header + payload, not aligned; never 0 in a committed record
     uint32_t type
 
 
@@ -55,16 +55,16 @@ cdef class SpscRing:
     cdef uint64_t seen_consumer_pos   # the producer's cached copy; may lag, never leads
     cdef uint64_t seen_producer_pos   # the consumer's cached copy
     cdef uint64_t held_end            # the producer's position after the held records; 0 if none is held
-    cdef bint holds                   # what is offered now is published by c_publish
+    cdef bint holds                   # what is offered now is committed by c_commit
     cdef Py_buffer view
     cdef bint mapped
     cdef bint draining
 
-    # 1 published, 0 full (counted), -1 the payload a+b is larger than max_record
+    # 1 committed, 0 full (counted), -1 the payload a+b is larger than max_record
     cdef int c_offer2(self, uint32_t type, const char* a, size_t alen, const char* b, size_t blen) noexcept nogil
-    # from c_hold on nothing is published before c_publish, then all of it at once
+    # from c_hold on nothing is committed before c_commit, then all of it at once
     cdef void c_hold(self) noexcept nogil
-    cdef void c_publish(self) noexcept nogil
+    cdef void c_commit(self) noexcept nogil
     cdef uint64_t end_pos(self) noexcept nogil
     # 1 a record (*data stays valid until c_advance), 0 empty, -1 corrupt
     cdef int c_peek(self, uint32_t* type, const char** data, size_t* n) noexcept nogil

@@ -18,11 +18,11 @@ Invariants
     producer_pos = p + size (release)                 handle the record
                                                       consumer_pos = c + size (release)
 
-A record exists when producer_pos has passed it, and not before: padding and the record behind it are published by the
+A record exists when producer_pos has passed it, and not before: padding and the record behind it are committed by the
 same store. A producer killed anywhere in between leaves nothing visible; its successor writes over the debris from
 producer_pos. A consumer killed between handling and the store makes its successor see the record again.
 
-A producer may hold back what it offers and publish all of it with one store (c_hold, c_publish): when it is killed
+A producer may hold back what it offers and commit all of it with one store (c_hold, c_commit): when it is killed
 before that, nobody sees any of it. Nothing is held when a process is forked.
 
 A record that fits neither before the physical end nor before the consumer's position is *full*, and nothing at all is
@@ -130,7 +130,7 @@ cdef class SpscRing:
     cdef void c_hold(self) noexcept nogil:
         self.holds = True
 
-    cdef void c_publish(self) noexcept nogil:
+    cdef void c_commit(self) noexcept nogil:
         self.holds = False
         if self.held_end:
             shared_store_release(&self.control.producer_pos, self.held_end)
@@ -145,7 +145,7 @@ cdef class SpscRing:
                 shared_store_relaxed(&self.control.high_water_bytes, end_pos - self.seen_consumer_pos)
 
     cdef int record_at(self, uint64_t pos, RecordHeader** record) noexcept nogil:
-        """Return 1 for a record (perhaps padding), 0 if nothing is published there, and -1 if it is corrupt."""
+        """Return 1 for a record (perhaps padding), 0 if nothing is committed there, and -1 if it is corrupt."""
         cdef uint64_t index, length
         if pos >= self.seen_producer_pos:
             self.seen_producer_pos = shared_load_acquire(&self.control.producer_pos)
@@ -210,7 +210,7 @@ cdef class SpscRing:
         shared_add_single_writer(&self.control.dropped, 1)
 
     def offer(self, uint32_t type, payload):
-        """Publish one record; False when full, which is counted. ValueError if it can never fit."""
+        """Commit one record; False when full, which is counted. ValueError if it can never fit."""
         cdef Py_buffer view
         cdef int outcome
         if type == PADDING_TYPE:
@@ -223,13 +223,13 @@ cdef class SpscRing:
         return outcome == 1
 
     def offer_many(self, uint32_t type, payloads):
-        """Publish payloads in order until one does not fit; how many were published."""
-        cdef Py_ssize_t published = 0
+        """Commit payloads in order until one does not fit; how many were committed."""
+        cdef Py_ssize_t committed = 0
         for payload in payloads:
             if not self.offer(type, payload):
                 break
-            published += 1
-        return published
+            committed += 1
+        return committed
 
     def drain(self, handler, limit=512):
         """Call handler(type, payload) for up to `limit` records, across the physical end; how many were handled.
@@ -304,7 +304,7 @@ cdef class SpscRing:
         self.c_let_go(position)
 
     def has_room(self, payload_bytes):
-        """Whether a payload of that size would be published now; an offer that is not made is not counted."""
+        """Whether a payload of that size would be committed now; an offer that is not made is not counted."""
         cdef uint64_t size_bytes = payload_bytes
         cdef uint64_t stride = stride_of(RECORD_HEADER_BYTES + size_bytes)
         cdef uint64_t pos = self.end_pos()
@@ -315,11 +315,11 @@ cdef class SpscRing:
         return pos + need - shared_load_acquire(&self.control.consumer_pos) <= self.capacity
 
     def hold(self):
-        """Hide the records offered from now on until publish()."""
+        """Hide the records offered from now on until commit()."""
         self.c_hold()
 
-    def publish(self):
-        self.c_publish()
+    def commit(self):
+        self.c_commit()
 
     def is_empty(self):
         return bool(self.c_is_empty())

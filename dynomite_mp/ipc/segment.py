@@ -218,7 +218,7 @@ class Fabric:
             record = self.process_slab(endpoint)
             record.set_header("role", endpoint.role)
             record.set_header("index", endpoint.index)
-        self.publish_rings()
+        self.record_rings()
         self._words[0] = layout.SLAB_MAGIC
 
     def port(self, role: Role, index: int = 0) -> Port:
@@ -241,7 +241,7 @@ class Fabric:
         place = self.processes.index(endpoint)
         return SlabWriter(self._counters, layout.SLAB_HEADER_BYTES + place * process_record_bytes())
 
-    def publish_rings(self) -> None:
+    def record_rings(self) -> None:
         """Copy every ring buffer's metrics into the slab. The supervisor calls this once a second."""
         now_ns = time.monotonic_ns()
         for spec, ring in zip(self.specs, self.rings, strict=True):

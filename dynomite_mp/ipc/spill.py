@@ -8,7 +8,7 @@ A file is named <ring>-<producer_pos>: unique as long as its record is unhandled
 
     producer                                     consumer
     write file                                   read file; gone? the record was handled before: skip
-    publish record, or unlink when full          handle the message
+    commit record, or unlink when full           handle the message
                                                  unlink, then advance
 
 Killed after the file and before the record: the successor sweeps files from its producer_pos on. Killed between
@@ -96,11 +96,11 @@ class SpillDirectory:
         return payload
 
     def remove(self, record: bytes) -> None:
-        """Delete the file of a record that was handled, or that could not be published."""
+        """Delete the file of a record that was handled, or that could not be committed."""
         (self.path / _reference(record)[0]).unlink(missing_ok=True)
 
     def sweep(self, ring_index: int, producer_pos: int) -> int:
-        """A (re)started producer: remove files whose record was never published; how many there were."""
+        """A (re)started producer: remove files whose record was never committed; how many there were."""
         swept = 0
         for entry in os.scandir(self.path):
             ring, _, position = entry.name.partition("-")

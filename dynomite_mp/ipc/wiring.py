@@ -83,7 +83,7 @@ _ORDERS = (messages.TOPOLOGY_ORDER, messages.PING_PROBE)
 _ANSWERS = (messages.TOPOLOGY_ANSWER, messages.PING_PROBE)
 _LINKS = (messages.LINK_STATE, messages.PING_PROBE)
 _BROADCASTS = (messages.BROADCAST, messages.BROADCAST_ANSWER)
-_SHARD = (messages.SHARD_REQUEST, messages.SHARD_REPLY, *_BROADCASTS, messages.PING_PROBE)
+_BETWEEN_IO = (messages.WORKER_REQUEST, messages.WORKER_REPLY, *_BROADCASTS, messages.PING_PROBE)
 
 WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(Role.SUPERVISOR, Role.GOSSIP, _CONTROL, 64 * KIB, FullPolicy.STALE, "orders"),
@@ -155,10 +155,10 @@ WIRING: Final[tuple[RingRow, ...]] = (
     RingRow(
         Role.IO,
         Role.IO,
-        _SHARD,
+        _BETWEEN_IO,
         "io_ring_bytes",
         FullPolicy.QUEUE,
-        "requests and replies that cross shards, and broadcasts; past the bound the client gets an error",
+        "requests and replies between workers, and broadcasts; past the bound the client gets an error",
         bound=64 * MIB,
     ),
 )

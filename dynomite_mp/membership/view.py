@@ -36,7 +36,7 @@ class ClusterView:
         return cls(topology, tuple(rows))
 
     @classmethod
-    def published(cls, blob: bytes) -> Self:
+    def from_snapshot(cls, blob: bytes) -> Self:
         """Decode the snapshot in a TOPOLOGY message."""
         version, rows = decode_snapshot(blob)
         return cls(Topology.build([row.node() for row in rows], version), tuple(rows))

@@ -1,8 +1,8 @@
 """Stores when each member of the datacenter last took its place with another disk or address.
 
-A member can be replaced by a new disk or a disk image, and return later. Its files are then intact, but they lack the
-votes and entries that its successor has acknowledged. Only its peers can tell it so. A successor votes only after it
-has met a replica of every majority, so every election includes such a peer.
+A member can be replaced by a new disk or a disk image, and return later. Its files are then intact, but they are
+missing the votes and entries that its successor has acknowledged. Only its peers can tell it so. A successor votes only
+after it has met a replica of every majority, so every election includes such a peer.
 
 Invariant: a node raises its own timestamp only while its replicas are new or marked as copies. It raises it above any
 that a peer knows, so a slow clock hides no successor.

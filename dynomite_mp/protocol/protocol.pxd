@@ -90,7 +90,7 @@ cdef struct Protocol:
     # Whether a reply says that nothing was found
     bint (*is_nothing)(const char* p, size_t n) noexcept nogil
     # Internal commands: ask an earlier release for a key's value, and write a whole value
-    uint16_t publish_here
+    uint16_t dump_here
     uint16_t restore
     int (*put_key_request)(Buf* out, uint16_t command, const char* key, size_t n) noexcept nogil
 

@@ -146,7 +146,7 @@ REDIS.is_nothing = is_nothing
 REDIS.ok, REDIS.ok_len = b"+OK\r\n", 5
 REDIS.pong, REDIS.pong_len = b"+PONG\r\n", 7
 REDIS.arguments = arguments_redis
-REDIS.publish_here = <uint16_t>command_lookup(b"dump", 4)
+REDIS.dump_here = <uint16_t>command_lookup(b"dump", 4)
 REDIS.restore = <uint16_t>command_lookup(b"restore", 7)
 REDIS.put_key_request = put_key_request
 
@@ -186,7 +186,7 @@ MEMCACHE.digest_of = answer_digest
 MEMCACHE.absolute_expiry = with_absolute_expiry
 MEMCACHE.effect_conflict = conflict_of_effect
 MEMCACHE.effect_of = effect_memcache
-MEMCACHE.publish_here = id_of(b"mc:publish.here")
+MEMCACHE.dump_here = id_of(b"mc:publish.here")
 MEMCACHE.restore = id_of(b"mc:put")
 MEMCACHE.put_key_request = put_about_key
 

@@ -22,7 +22,7 @@ def next_identity(config: Config, data_dir: Path) -> NodeIdentity:
     location = Location(host, address.port or config.dyn_listen.port, str(identity_of(data_dir)))
     identity = NodeIdentity.next(data_dir, str(address), location)
     if identity.has_moved:
-        mark_as_copies(data_dir)  # a disk image keeps the inodes, and lacks what the original has acknowledged since
+        mark_as_copies(data_dir)  # a disk image keeps the inodes, and is missing the original's later writes
         if _is_alone(config, data_dir):
             identity = identity.confirmed()
             identity.write(data_dir)

@@ -10,7 +10,7 @@ this module observes and acts.
       -> reap       waitpid: a crash, a boot failure, the end of a drain
       -> liveness   heartbeats from the slab, the datastore's socket
       -> decide()   -> fork, SIGABRT, SIGKILL, drain, give up, leave
-      -> publish    states and rings into the slab, watchdog
+      -> record     states and rings into the slab, watchdog
 
 Invariants:
 - Signal handlers do nothing; the byte that the interpreter writes to the wake-up pipe is the signal.
@@ -77,7 +77,7 @@ class Supervisor:
         self._on_serving = on_serving
         self._has_served = False
         self._said: dict[Endpoint, str] = {}  # why a worker said it fails, before it ended
-        self._last_round_ms = self._last_publish_ms = self._last_watchdog_ms = now_ms()
+        self._last_round_ms = self._last_record_ms = self._last_watchdog_ms = now_ms()
         self._wakeup_fd = process.catch_signals()
         self.fabric, spill = make_memory(parts)
         self.port = self.fabric.port(Role.SUPERVISOR)
@@ -107,7 +107,7 @@ class Supervisor:
         logger.info("dynomite-mp %s, %s/%s, starts", __version__, self.config.datacenter, self.config.rack)
         for note in self.config.notes:
             logger.log(logging.WARNING if note in self.config.warnings else log.NOTICE, "configuration: %s", note)
-        self._publish_self(ProcessState.STARTING)
+        self._record_own_state(ProcessState.STARTING)
         try:
             for child in self.children.values():
                 if child.role is Role.DATASTORE:  # it boots while we import
@@ -133,7 +133,7 @@ class Supervisor:
         self._feel_pulses()
         self._credentials.look(self.config, now_ms())
         is_over = self._decide()
-        self._publish()
+        self._record_states()
         return is_over
 
     def _wait(self) -> None:
@@ -191,22 +191,22 @@ class Supervisor:
             self._act(action)
         return False
 
-    def _publish(self) -> None:
+    def _record_states(self) -> None:
         """Write process states to the slab, and ring metrics once per round. Notify the service manager's watchdog."""
         for endpoint, child in self.children.items():
             self._records[endpoint].set_header("state", child.state)
             self._records[endpoint].set_header("pid", child.pid)
         now = now_ms()
         self.port.slab.heartbeat(time.monotonic_ns())
-        if now - self._last_publish_ms >= ROUND_MS:
-            self._last_publish_ms = now
-            self.fabric.publish_rings()
+        if now - self._last_record_ms >= ROUND_MS:
+            self._last_record_ms = now
+            self.fabric.record_rings()
         interval_ms = self.parts.notifier.watchdog_interval_ms
         if interval_ms and now - self._last_watchdog_ms >= min(interval_ms, ROUND_MS) // 2:
             self._last_watchdog_ms = now
             self.parts.notifier.watchdog()
 
-    def _publish_self(self, state: ProcessState) -> None:
+    def _record_own_state(self, state: ProcessState) -> None:
         record = self.port.slab
         record.set_header("pid", os.getpid())
         record.set_header("state", state)

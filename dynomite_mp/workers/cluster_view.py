@@ -73,7 +73,7 @@ class ClusterViews:
 
     def take(self, snapshot: bytes = b"") -> ClusterView:
         """Reads the file, and takes a snapshot of gossip if there is one."""
-        self.told = told = ClusterView.published(snapshot) if snapshot else self.told
+        self.told = told = ClusterView.from_snapshot(snapshot) if snapshot else self.told
         self.stored = stored = read_stored(self._data_dir)
         has_no_seeds = bool(self._config.join) and len(told.rows) == 1  # alone, a clone would meet no peer
         if not self.is_member:

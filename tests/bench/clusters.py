@@ -43,7 +43,7 @@ class Layout:
 
 
 class NodeWithStore(Node):
-    """A node of ours in front of a bare datastore, as C nodes have one."""
+    """A node of ours in front of a bare datastore, as Netflix Dynomite nodes have one."""
 
     datastore: BareStore | None = None
 

@@ -128,8 +128,8 @@ def document(scenario: Scenario, versions: dict[str, str], missing: dict[str, st
 def save(found: dict[str, Any], path: Path | None) -> Path:
     """Write it to `path`, or into bench-results/ under its time."""
     if path is None:
-        stamp = found["when"].replace(":", "").replace("+0000", "Z")
-        path = Path("bench-results") / f"{found['scenario']}-{stamp}.json"
+        timestamp = found["when"].replace(":", "").replace("+0000", "Z")
+        path = Path("bench-results") / f"{found['scenario']}-{timestamp}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(json.dumps(found, indent=1) + "\n")
     return path

@@ -6,10 +6,11 @@
     mutated  ----+                                                                             +--> the same answers
      frames      +-- in pieces -----> data path B --> datastore and other racks, played here --+
 
-Frames of our nodes (batches of writes, stamped writes, questions) and of C nodes; what they say may be anything. A
-finding is a difference in which requests are answered, in what order, and whether the connection is closed; an
-exception inside a data path; or one that no longer serves its clients. What is executed may differ: some of that goes
-by the clock. Prints `N inputs, 0 findings`, or the seed and number of the input and what is wrong, and exits 1.
+Frames of our nodes (batches of writes, timestamped writes, questions) and of Netflix Dynomite nodes; what they say may
+be anything. A finding is a difference in which requests are answered, in what order, and whether the connection is
+closed; an exception inside a data path; or one that no longer serves its clients. What is executed may differ: some of
+that goes by the clock. Prints `N inputs, 0 findings`, or the seed and number of the input and what is wrong, and exits
+1.
 """
 
 import argparse
@@ -37,7 +38,7 @@ from dynomite_mp.protocol.dnode.header import (
 from tests.fuzz.fuzz_proto import mutated
 from tests.unit.workers.io.peer_batches import written
 from tests.unit.workers.io.replica_stage import ReplicaStage
-from tests.unit.workers.io.stamped_writes import extension, now
+from tests.unit.workers.io.timestamped_writes import extension, now
 
 ASKED = (("GET", "a"), ("MGET", "a", "b"), ("EXISTS", "c"), ("PING",), ("DYNO", "KEY", "a"), ("HGET", "h", "f"))
 WRITES = (("SET", "a", "1"), ("INCR", "b"), ("APPEND", "c", "x" * 40), ("DEL", "a"), ("HSET", "h", "f", "v"))
@@ -63,14 +64,16 @@ class Faults(logging.Handler):
 
 
 class Writer:
-    """Frames as other nodes send them; stamps and numbers go up from one to the next."""
+    """Frames as other nodes send them; timestamps and numbers go up from one to the next."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._number = 0
 
     def corpus(self) -> list[bytes]:
-        return [make() for make in (self.batch, self.batch, self.stamped, self.asked, self.of_c_node) for _ in (1, 2)]
+        return [
+            make() for make in (self.batch, self.batch, self.timestamped, self.asked, self.of_c_node) for _ in (1, 2)
+        ]
 
     def _next(self) -> tuple[int, int, int, tuple[str, ...]]:
         self._number += self._rng.choice((1, 1, 1, 2, 40))
@@ -79,10 +82,10 @@ class Writer:
     def batch(self) -> bytes:
         return written(self._number + 1, [self._next() for _ in range(self._rng.randrange(1, 5))])
 
-    def stamped(self) -> bytes:
-        stamp, number, klass, words = self._next()
+    def timestamped(self) -> bytes:
+        timestamp, number, klass, words = self._next()
         protocol = {"protocol": self._rng.choice((2, 3))}
-        return self._frame(number, words, DNODE_VERSION_BATCHES, extension(stamp, klass, number, **protocol))
+        return self._frame(number, words, DNODE_VERSION_BATCHES, extension(timestamp, klass, number, **protocol))
 
     def asked(self) -> bytes:
         return self._frame(self._next()[1], self._rng.choice(ASKED), DNODE_VERSION_BATCHES, b"d")
@@ -102,8 +105,8 @@ def is_idle(stage: ReplicaStage) -> bool:
     the next one goes on."""
     for _turn in range(2):
         stage.path.turn()
-    figures = stage.path.budgets.figures()
-    return not any(figures[name] for name in QUEUES)
+    statistics = stage.path.budgets.statistics()
+    return not any(statistics[name] for name in QUEUES)
 
 
 async def served(stage: ReplicaStage, data: bytes, size: int, number: int) -> Answers:

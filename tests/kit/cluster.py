@@ -137,9 +137,9 @@ class Cluster:
     def _wait_peers(self, node: Node, group: Sequence[Node], timeout_s: float) -> None:
         """Every io worker connects to the nodes of its datacenter, the replication process to all others."""
         near = setting(node, "local_peer_connections", 1) * setting(node, "io_workers", 1)
-        far = 1 if node.has_log else setting(node, "remote_peer_connections", 1)  # the log's own are not counted
+        remote = 1 if node.has_log else setting(node, "remote_peer_connections", 1)  # the log's own are not counted
         here = node.conf["datacenter"]
-        wanted = sum(near if other.conf["datacenter"] == here else far for other in group if other is not node)
+        wanted = sum(near if other.conf["datacenter"] == here else remote for other in group if other is not node)
         wait_for(lambda: counters_of(node)["peer_connections"] >= wanted, timeout_s, f"{wanted} peers of {node}")
 
     # -- who owns what -----------------------------------------------------------------------------------------------
@@ -267,7 +267,7 @@ def counters_of(node: Node) -> dict[str, int]:
     return {**slab.totals(), "heartbeats": min(heartbeats, default=0)}
 
 
-def lead_first(nodes: Sequence[Node]) -> list[Node]:
+def primary_first(nodes: Sequence[Node]) -> list[Node]:
     """Nodes of a datacenter whose racks have one node each: the one that leads, then the others."""
 
     def executed() -> list[int]:

@@ -247,7 +247,7 @@ def _is_whole_list(step: Step) -> bool:
 
 
 def _missing(pushes: Iterable[Step], read: Step, steps: Sequence[Step]) -> list[Step]:
-    """Pushes whose jobs the read lacks, if they are more than the pops with an unknown outcome can have taken."""
+    """Pushes whose jobs the read is missing, if they are more than the pops with an unknown outcome can have taken."""
     pops = [step for step in steps if step.name == b"RPOP" and step.op.start_s <= read.op.end_s]
     known = {*_seen(read), *(job for pop in pops for job in _seen(pop))}
     missing = [push for push in pushes for job in _written(push) if job not in known]

@@ -1,4 +1,4 @@
-"""Processes that stand still.
+"""Processes that stall.
 
 kill() returns when SIGSTOP is queued for one thread. Until that thread gets a core the others go on: on a busy machine
 memcached answers four of ten gets that are sent behind the signal.
@@ -25,7 +25,7 @@ def _states(pid: int) -> set[str]:
 
 def await_frozen(*pids: int) -> None:
     """They have been sent SIGSTOP; returns when none of their threads runs any more."""
-    wait_for(lambda: all(_states(pid) <= set(AT_REST) for pid in pids), 30, f"{pids} to stand still", poll_s=0.001)
+    wait_for(lambda: all(_states(pid) <= set(AT_REST) for pid in pids), 30, f"{pids} to stall", poll_s=0.001)
 
 
 def freeze(pid: int) -> None:

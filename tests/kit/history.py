@@ -24,7 +24,7 @@ def check(history: Sequence[Operation], conditions: Conditions = EXACT_CLOCKS_NO
     """At most one violation for each group and level. An empty list means that the history keeps the contract."""
     for op in history:
         if op.end_s < op.start_s or not op.commands or not all(map(redis_model.is_modelled, op.commands)):
-            raise ValueError(f"cannot check {op}: it ends before it starts, or redis_model.py lacks its command")
+            raise ValueError(f"cannot check {op}: it ends before it starts, or redis_model.py is missing its command")
     found: list[Violation | None] = []
     steps = dc_one.steps_by_key(history) if any(op.level not in QUORUM_LEVELS for op in history) else {}
     for group in groups(history):

@@ -44,7 +44,7 @@ REPO = Path(__file__).resolve().parents[2]
 STORE_PORT = 22122  # of an external datastore
 POLL_S, POLL_S_MOST = 0.02, 0.15
 POLL_REST = 10  # times the CPU time of a condition, so that waiting leaves the processors to the nodes
-STOOD_STILL_S = 2.0
+STALL_S = 2.0
 ORDERLY_END_S = 15.0
 PATIENCE = float(os.environ.get("DYNOMITE_MP_TEST_PATIENCE", "1"))  # more where everything is slow: sanitizers
 REPLICATION = os.environ.get("DYNOMITE_MP_TEST_REPLICATION")
@@ -58,7 +58,7 @@ PRODUCT = ("-m", "dynomite_mp")
 def wait_for(condition: Callable[[], T], timeout_s: float = 10.0, what: str = "", poll_s: float = POLL_S) -> T:
     """The first true value of `condition()`. OSErrors count as not yet. AssertionError after the time-out.
 
-    Time in which this process stood still, as everything does on a machine that is suspended, does not count.
+    Time in which this process stalled, as everything does on a machine that is suspended, does not count.
     """
     timeout_s *= PATIENCE
     deadline = time.monotonic() + timeout_s
@@ -77,7 +77,7 @@ def wait_for(condition: Callable[[], T], timeout_s: float = 10.0, what: str = ""
         before, pause_s = time.monotonic(), max(poll_s, min((time.thread_time() - used_s) * POLL_REST, POLL_S_MOST))
         time.sleep(pause_s)
         late_s = time.monotonic() - before - pause_s
-        deadline += late_s if late_s > STOOD_STILL_S else 0.0
+        deadline += late_s if late_s > STALL_S else 0.0
 
 
 def hear_interrupts() -> None:

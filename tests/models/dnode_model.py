@@ -133,11 +133,18 @@ def frames(data: bytes) -> tuple[list[ModelFrame], int, str | None]:
 
 
 KEYS = (
-    "version", "clock", "flags", "protocol", "stamp", "origin_node", "origin_boot", "origin_worker", "sequence",
+    "version", "clock", "flags", "protocol", "timestamp", "origin_node", "origin_boot", "origin_worker", "sequence",
     "conflict_class", "epoch", "data_set", "run", "contained",
 )  # fmt: skip
 NARROW = {"version", "flags", "protocol", "origin_boot", "origin_worker", "conflict_class", "run"}
-GROUPS = ((1, {"stamp"}), (2, set(KEYS[5:10])), (4, {"epoch"}), (8, {"data_set"}), (16, {"run"}), (32, {"contained"}))
+GROUPS = (
+    (1, {"timestamp"}),
+    (2, set(KEYS[5:10])),
+    (4, {"epoch"}),
+    (8, {"data_set"}),
+    (16, {"run"}),
+    (32, {"contained"}),
+)
 
 
 def extension(data: bytes) -> dict[str, int] | None:

@@ -16,13 +16,13 @@ class Write:
     key: bytes
     klass: int
     family: int  # of COMMUTE
-    stamp: int
+    timestamp: int
     origin: int
     sequence: int
 
     @property
     def order(self) -> tuple[int, int]:
-        return self.stamp, self.origin
+        return self.timestamp, self.origin
 
     @property
     def id(self) -> tuple[int, int, int, int]:
@@ -33,7 +33,7 @@ class Write:
 class TableModel:
     applied: dict[bytes, list[Write]] = field(default_factory=lambda: defaultdict(list))
     skipped: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # newest overwrite that only a copy will bring
-    lacking: set[bytes] = field(default_factory=set)  # keys to which only a copy brings it
+    missing: set[bytes] = field(default_factory=set)  # keys to which only a copy brings it
 
     def note(self, write: Write) -> int:
         verdict = self._verdict(write)
@@ -41,9 +41,9 @@ class TableModel:
             self.applied[write.key].append(write)
         if verdict == SKIP_AND_COPY:
             self.skipped[write.key] = write.order
-            self.lacking.add(write.key)
+            self.missing.add(write.key)
         elif write.klass == OVERWRITE and verdict == APPLY:
-            self.lacking.discard(write.key)
+            self.missing.discard(write.key)
         return verdict
 
     def _verdict(self, write: Write) -> int:
@@ -57,7 +57,7 @@ class TableModel:
         if write.order < known_overwrite:
             return STALE
         if write.klass == OVERWRITE:
-            is_settled = write.order == known_overwrite and write.key not in self.lacking
+            is_settled = write.order == known_overwrite and write.key not in self.missing
             return DUPLICATE if is_settled else SKIP_AND_COPY
         if write.order >= newest:
             return APPLY

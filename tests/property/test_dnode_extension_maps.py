@@ -14,7 +14,7 @@ U64 = st.integers(0, (1 << 64) - 1)
 U32 = st.integers(0, (1 << 32) - 1)
 SMALL = st.integers(0, 127)
 FIELDS = st.builds(
-    ExtensionFields, fields=st.integers(0, 63), clock=U64, flags=U32, protocol=SMALL, stamp=U64, origin_node=U64,
+    ExtensionFields, fields=st.integers(0, 63), clock=U64, flags=U32, protocol=SMALL, timestamp=U64, origin_node=U64,
     origin_boot=U32, origin_worker=U32, sequence=U64, conflict_class=SMALL, epoch=U64, data_set=U64, run=U32,
     contained=U64,
 )  # fmt: skip
@@ -29,7 +29,7 @@ ENTRIES = st.tuples(st.integers(0, len(dnode_model.KEYS) - 1), NUMBERS | NUMBERS
     st.integers(len(dnode_model.KEYS), 1 << 40) | st.integers(-300, -1) | st.text(max_size=40) | st.booleans(), VALUES
 )
 GROUPS = (
-    (1, ("stamp",)), (2, dnode_model.KEYS[5:10]), (4, ("epoch",)), (8, ("data_set",)), (16, ("run",)),
+    (1, ("timestamp",)), (2, dnode_model.KEYS[5:10]), (4, ("epoch",)), (8, ("data_set",)), (16, ("run",)),
     (32, ("contained",)),
 )  # fmt: skip
 

@@ -81,7 +81,7 @@ def test_damaged_keys_lie_in_the_leaves_found(contents: dict[bytes, KeyState], d
 
 
 @given(st.lists(MAYBE, min_size=1, max_size=5))
-def test_a_mended_key_is_judged_equal_everywhere(states: list[KeyState]) -> None:
+def test_a_repaired_key_is_judged_equal_everywhere(states: list[KeyState]) -> None:
     replicas = {f"rack{place}": state for place, state in enumerate(states)}
     stale = judge(replicas)
     winner = next(state for name, state in replicas.items() if name not in stale)

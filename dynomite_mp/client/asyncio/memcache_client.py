@@ -199,7 +199,7 @@ class DynoMemcache:
 
     def stats(self) -> dict[str, Any]:
         """Of this client."""
-        return self._cluster.figures()
+        return self._cluster.statistics()
 
     async def close(self) -> None:
         await self._cluster.close()

@@ -208,7 +208,7 @@ class DynoRedis(redis.asyncio.Redis):
         return [one.host for one in (*replicas.near, *replicas.remote)]
 
     def stats(self) -> dict[str, Any]:
-        return self.connection_pool.cluster.figures()
+        return self.connection_pool.cluster.statistics()
 
 
 class DynoPipeline(Pipeline):

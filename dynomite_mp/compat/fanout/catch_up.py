@@ -170,7 +170,7 @@ class CatchUp:
         return [key for key, is_copied in zip(keys, copied, strict=True) if not is_copied]
 
     async def _ask(self, address: str, question: Question[T]) -> T:
-        """Ask another node's datastore. A Netflix Dynomite node is not asked, because it lacks the commands."""
+        """Ask another node's datastore. A Netflix Dynomite node is not asked, because it does not have the commands."""
 
         async def exchange(asked: Requests) -> list[Any]:
             extensions = [FORCED] * len(asked.payloads)

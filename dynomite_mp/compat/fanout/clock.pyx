@@ -1,15 +1,15 @@
-"""The hybrid logical clock: a stamp for every write, above all stamps that this node has seen.
+"""The hybrid logical clock: a timestamp for every write, above all timestamps that this node has seen.
 
 What it is: the machine's time, plus what the fastest clock of the cluster is ahead, counted on within one moment. When
-a stamp from elsewhere is ahead, the difference is kept, so that the whole cluster runs on its fastest clock and what
-remains of a slower node's error is less than the time a message takes.
+a timestamp from elsewhere is ahead, the difference is kept, so that the whole cluster runs on its fastest clock and
+what remains of a slower node's error is less than the time a message takes.
 
     machine's time + shift (debug_clock_offset_ms) + ahead          <= + skew_max above the machine's time
 
 What it is not: it reads no clock; the time is passed in.
 
-Invariants: stamps never repeat nor fall, also when the machine's clock is set back; a clock that is further ahead than
-skew_max is not followed beyond that.
+Invariants: timestamps never repeat nor fall, also when the machine's clock is set back; a clock that is further ahead
+than skew_max is not followed beyond that.
 """
 
 from libc.stdint cimport int64_t, uint64_t
@@ -24,18 +24,18 @@ cdef class HybridClock:
         self.shift = <int64_t>shift_ms * 65536
 
     cdef uint64_t now(self, uint64_t unix_ns) noexcept nogil:
-        """A stamp above all before."""
-        cdef uint64_t stamp = stamp_of_ns(unix_ns) + <uint64_t>(self.shift + self.ahead)
-        self.last = stamp if stamp > self.last else self.last + 1
+        """A timestamp above all before."""
+        cdef uint64_t timestamp = timestamp_of_ns(unix_ns) + <uint64_t>(self.shift + self.ahead)
+        self.last = timestamp if timestamp > self.last else self.last + 1
         return self.last
 
     cdef uint64_t limit(self, uint64_t unix_ns) noexcept nogil:
-        """The highest stamp that is believed."""
-        return stamp_of_ns(unix_ns) + <uint64_t>self.shift + self.skew_max
+        """The highest timestamp that is believed."""
+        return timestamp_of_ns(unix_ns) + <uint64_t>self.shift + self.skew_max
 
     cdef bint follow(self, uint64_t remote, uint64_t unix_ns) noexcept nogil:
-        """A stamp or clock from elsewhere; False: further ahead than is followed."""
-        cdef uint64_t own = stamp_of_ns(unix_ns) + <uint64_t>self.shift
+        """A timestamp or clock from elsewhere; False: further ahead than is followed."""
+        cdef uint64_t own = timestamp_of_ns(unix_ns) + <uint64_t>self.shift
         cdef bint is_believed = remote <= own + self.skew_max
         if not is_believed:
             remote = own + self.skew_max

@@ -1,6 +1,7 @@
 """Bringing missed writes to the replicas of this datacenter: one queue a replica, each with a log and a sender.
 
-    io[k] --HINT--> WanPath.drain --> log of the replica ~~read~~> HintQueue --REQ, stamp, EXTENSION_RESENT--> replica
+    io[k] --HINT--> WanPath.drain --> log of the replica ~~read~~> HintQueue --REQ, timestamp, EXTENSION_RESENT-->
+    replica
                                                                    HintQueue --DYNO CALL copy [keys]---------> replica
                                        ^----------- ack --------------/
 

@@ -23,7 +23,7 @@ from dynomite_mp.datastore.dialect import DIALECTS
 from dynomite_mp.enums import DataStore
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.dnode.header import EXTENSION_NOT_EXECUTED
-from dynomite_mp.workers.calls.peer_calls import CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import CallError, NetflixNodeError, PeerCalls
 
 log = logging.getLogger("dynomite_mp.hints")
 
@@ -34,7 +34,7 @@ SETTLE_MS: Final = 100
 BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.05, 1.0
 ANSWER_MS: Final = 10_000
 COPY_MS: Final = 30_000
-COPY_ATTEMPTS: Final = 100  # of a replica that answers, each a second apart; then a comparison has to mend the key
+COPY_ATTEMPTS: Final = 100  # of a replica that answers, each a second apart; then a repair has to restore the key
 
 ERROR: Final = ord("-")
 TAKES_NOTHING: Final = Fate.AWAY | Fate.CLOSED
@@ -160,7 +160,7 @@ class HintQueue:
             await asyncio.sleep(self._pace.wait_ms() / 1000)
 
     async def _deliver(self, batch: Batch) -> None:
-        """Returns when the replica has everything, or a comparison has to see to the rest."""
+        """Returns when the replica has everything, or a repair has to see to the rest."""
         if batch.unmendable and self.log.mark_dirty(DirtyReason.UNSENDABLE, now_ms()):
             log.warning("%s missed a write that names no key; a comparison will mend it", self.address)
         backoff_s = BACKOFF_FIRST_S
@@ -169,7 +169,7 @@ class HintQueue:
                 await self._send_writes(batch)
                 await self._ask_copies(batch)
                 self.is_away = False
-            except CNodeError:  # it gets again what overwrites, as any other datacenter's C node does, and no more
+            except NetflixNodeError:  # only overwrites are sent to it again, as in a remote datacenter
                 batch.keep_overwrites()
                 if self.log.mark_dirty(DirtyReason.UNSENDABLE, now_ms()):
                     log.warning("%s is a C node and missed writes that must not be sent twice", self.address)

@@ -4,7 +4,8 @@ A hint is a record of a write that one replica missed, or may have missed. It li
 until the replica has it. This module says how a record is brought there, when a queue gives up keeping every record
 (then it is DIRTY, and a repair corrects it), and up to where a queue is acknowledged while answers come in any order.
 
-    record --replay_action--> RESEND: the write itself, with its stamp; a replica that has it, or a newer one, skips it
+    record --replay_action--> RESEND: the write itself, with its timestamp; a replica that has it, or a newer one, skips
+    it
                           \\-> COPY:   its keys are fetched by the replica from another one, once a key
 
 Not here: the log (replication.hint_log), sending (replication.hint_queue), comparing (replicas.comparison).
@@ -64,15 +65,15 @@ DIRTY_TEXTS: dict[DirtyReason, str] = {
 }
 
 
-def replay_action(kind: int, is_repeatable: bool, stamp: int) -> Replay:
-    """A stamped write is safe to send again: an older overwrite than what is there is skipped, and so is any other
+def replay_action(kind: int, is_repeatable: bool, timestamp: int) -> Replay:
+    """A timestamped write is safe to send again: an older overwrite than what is there is skipped, and so is any other
     write whose id the replica has seen; one that it cannot remember makes it copy the key. Copies alone would not do
-    where both sides of a cut have taken increments: neither side's value holds the other's.
+    where both sides of a partition have taken increments: neither side's value holds the other's.
 
-    What a replica refused it would refuse again, or it lacks what the others had: its keys are copied. So are those of
-    commands whose effect depends on where they run.
+    What a replica refused it would refuse again, or it is missing what the others had: its keys are copied. So are
+    those of commands whose effect depends on where they run.
     """
-    if is_repeatable and stamp and kind != HintKind.REFUSED:
+    if is_repeatable and timestamp and kind != HintKind.REFUSED:
         return Replay.RESEND
     return Replay.COPY
 

@@ -52,7 +52,7 @@ class DirtyQueues:
             task.cancel()
 
     def known_stale(self) -> set[str]:
-        """Addresses of replicas that may lack writes of which this node kept no record."""
+        """Addresses of replicas that may be missing writes of which this node kept no record."""
         return stale_replicas(self._topology, self._dirty()) if self._topology is not None else set()
 
     async def on_stale_replicas(self) -> list[str]:

@@ -4,7 +4,7 @@ from libc.stdint cimport uint32_t, uint64_t
 
 cdef class MissedWrite:
     cdef readonly uint64_t at_ms            # when it was logged
-    cdef readonly uint64_t stamp
+    cdef readonly uint64_t timestamp
     cdef uint32_t conflict_class
     cdef readonly bytes request
     cdef readonly bytes extension

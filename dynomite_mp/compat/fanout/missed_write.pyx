@@ -1,6 +1,6 @@
 """One record of a replica's log of missed writes, with what it needs to be sent again.
 
-    HINT payload --MissedWrite(payload, at_ms)--> keys, request, extension: stamp, id, "comes again"
+    HINT payload --MissedWrite(payload, at_ms)--> keys, request, extension: timestamp, id, "comes again"
                                                   name: of writes of one name only the newest counts
 
 What it is not: it sends nothing (replication.hint_queue), and what may be sent again replicas.hints says.
@@ -15,7 +15,7 @@ from dynomite_mp.protocol.command_lookup cimport (
     CONFLICT_COMMUTE, CONFLICT_ORDERED, CONFLICT_OVERWRITE, CONFLICT_WHOLE, CommandRow,
 )
 from dynomite_mp.protocol.dnode.header cimport (
-    EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
+    EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_TIMESTAMP, Extension, encode_extension,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, KeyWalk, RequestScan, Span, request_scan_reset
 from dynomite_mp.protocol.protocol cimport Protocol, protocol_of
@@ -91,18 +91,18 @@ cdef class MissedWrite:
         if not decode_hint(payload, len(payload), &hint):
             raise ValueError("not a HINT record")
         self.at_ms = at_ms
-        self.stamp = hint.stamp
+        self.timestamp = hint.timestamp
         self.conflict_class = hint.conflict_class
         self.request = hint.request[:hint.request_len]
         if has_keys(protocol, hint.request, hint.request_len, &walk):
             self.name = name_of(&hint, protocol, walk)
-            self.is_resent = (hint.stamp != 0 and hint.kind < KINDS and hint.conflict_class < CLASSES
+            self.is_resent = (hint.timestamp != 0 and hint.kind < KINDS and hint.conflict_class < CLASSES
                               and resent[hint.kind] >> hint.conflict_class & 1)
         else:
             self.name = b""
         memset(&extension, 0, sizeof(Extension))
-        extension.fields = EXTENSION_STAMP | EXTENSION_ORIGIN
-        extension.clock = extension.stamp = hint.stamp
+        extension.fields = EXTENSION_TIMESTAMP | EXTENSION_ORIGIN
+        extension.clock = extension.timestamp = hint.timestamp
         extension.flags = EXTENSION_RESENT
         extension.origin_node = hint.origin_node
         extension.origin_boot = hint.origin_boot
@@ -131,4 +131,4 @@ cdef class MissedWrite:
 
     def is_newer(self, MissedWrite other):
         """Whether it, and not one of the same name, is to be sent."""
-        return (self.stamp, self.extension) >= (other.stamp, other.extension)
+        return (self.timestamp, self.extension) >= (other.timestamp, other.extension)

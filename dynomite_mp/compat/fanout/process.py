@@ -108,7 +108,7 @@ class FanoutProcess:
         self._watch_overflow()
         self.hints.tick()
         self._path.tick_queues(now_ms())
-        for name, value in self._path.figures().items():
+        for name, value in self._path.statistics().items():
             self._context.port.slab.set_gauge(name, value)
         self._dirty.tick()
 
@@ -137,7 +137,7 @@ class FanoutProcess:
         for verb in self._calls.handlers.keys() - self._other_verbs.keys():
             del self._calls.handlers[verb]
         self._repairs.rounds.known_stale, self._repairs.rounds.has_writes = self._before
-        for name in (*self._path.figures(), "peer_connections"):
+        for name in (*self._path.statistics(), "peer_connections"):
             self._context.port.slab.set_gauge(name, 0)
 
     # ---- from the io workers

@@ -61,7 +61,7 @@ class CatchUp:
 
     def begin(self, peers: Iterable[str]) -> None:
         """Fan-out begins. Hints from an earlier run may be waiting, for this node and for these peers."""
-        self._fanout.stamps.recent = RecentWrites(self._on_doubt, self._on_value)
+        self._fanout.timestamps.recent = RecentWrites(self._on_doubt, self._on_value)
         for address in peers:
             self._fanout.missed.watch(address.encode())
         self.doubt()
@@ -69,13 +69,13 @@ class CatchUp:
     def end(self) -> None:
         if self._task is not None:
             self._task.cancel()
-        self._task = self._fanout.stamps.recent = None
+        self._task = self._fanout.timestamps.recent = None
         self._path.owners.is_catching_up = False
         self._fanout.missed.forget()
 
     def doubt(self) -> None:
         """Decline reads until a check has found nothing missing."""
-        if self._fanout.stamps.recent is not None:
+        if self._fanout.timestamps.recent is not None:
             self._set_complete(False)
             self.check()
 
@@ -87,7 +87,7 @@ class CatchUp:
     def check(self) -> None:
         """Find out whether writes are missing."""
         self._checks += 1
-        if self._task is None and self._fanout.stamps.recent is not None:
+        if self._task is None and self._fanout.timestamps.recent is not None:
             self._task = self._loop.create_task(self._run())
 
     async def ask_replication(self, *question: Any) -> Any:
@@ -113,7 +113,7 @@ class CatchUp:
         while True:
             checks = self._checks
             self._reload()
-            recent = self._fanout.stamps.recent
+            recent = self._fanout.timestamps.recent
             assert recent is not None
             needs_repair, recent.has_unknown_outcome = recent.has_unknown_outcome, False
             answer = await self.ask_replication("is_missing_writes", needs_repair)

@@ -83,7 +83,7 @@ class ClusterKey:
         return (self._key.key_size + 7) // 8
 
     @property
-    def fits_c_nodes(self) -> bool:
+    def fits_netflix_nodes(self) -> bool:
         """Whether this key works with Netflix Dynomite nodes. A longer one would overrun their memory."""
         return self.modulus_bytes == C_MODULUS_BYTES
 
@@ -238,7 +238,7 @@ class _Pieces:
         return _padding(self.last_block(start, end)) > 0
 
     @cached_property
-    def far_ends(self) -> list[int]:
+    def distant_ends(self) -> list[int]:
         """The possible ends of pieces of two or more blocks, ascending. One in 256 random blocks is among them."""
         last_bytes = self._joined[BLOCK_BYTES - 1 :: BLOCK_BYTES]
         candidates = (found.end() for found in re.finditer(rb"[\x01-\x10]", last_bytes))
@@ -253,9 +253,9 @@ class _Pieces:
         """
         choices = self._choices.get(start)
         if choices is None:
-            low, high = bisect_left(self.far_ends, start + 2), bisect_right(self.far_ends, start + most)
+            low, high = bisect_left(self.distant_ends, start + 2), bisect_right(self.distant_ends, start + most)
             ends = [start + 1] if self.is_piece(start, start + 1) else []
-            ends += self.far_ends[low:high]
+            ends += self.distant_ends[low:high]
             ends.sort(key=lambda end: (_padding(self.last_block(start, end)), end), reverse=True)
             choices = [(end, int(end not in (start + most, self.blocks))) for end in ends]
             choices.sort(key=itemgetter(1))
@@ -267,12 +267,12 @@ class _Pieces:
         alone = self.is_piece(start, start + 1)
         if alone and nth == 0:
             return start + 1, 0
-        place = bisect_left(self.far_ends, start + 2) + nth - alone
-        return (self.far_ends[place], int(nth > 0)) if place < len(self.far_ends) else None
+        place = bisect_left(self.distant_ends, start + 2) + nth - alone
+        return (self.distant_ends[place], int(nth > 0)) if place < len(self.distant_ends) else None
 
     def ways(self, choose: Callable[[int, int], Choice | None]) -> Iterator[tuple[int, list[int]]]:
         """Yield each split as its number of odd ends and its ends. Fewer odd ends come first, then earlier choices."""
-        if len(self.far_ends) > MOST_ENDS:
+        if len(self.distant_ends) > MOST_ENDS:
             return
         order = count()
         waiting: list[tuple[int, int, int, _Step]] = []

@@ -117,7 +117,7 @@ class Redis:
         return request("CLIENT", "SETNAME", name)
 
     def connection_names(self, reply: Any, idle_s: int) -> list[str]:
-        rows = NAMED_CONNECTION.findall(reply) if isinstance(reply, bytes) else ()  # the user may lack the right
+        rows = NAMED_CONNECTION.findall(reply) if isinstance(reply, bytes) else ()  # the user may not have the right
         return [name.decode(errors="replace") for name, idle in rows if int(idle) < idle_s]
 
     def backup_filter(self) -> RedisFilter:

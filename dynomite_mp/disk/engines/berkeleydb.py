@@ -28,7 +28,7 @@ class Opened:
     def _open(self) -> None:
         options = self._options
         options.engine_directory.mkdir(mode=0o700, exist_ok=True)
-        self._door, self._turn = threading.Lock(), threading.Lock()
+        self._entry_lock, self._turn = threading.Lock(), threading.Lock()
         self._home = db.DBEnv()
         self._home.set_cachesize(*divmod(max(options.cache_bytes // 16, CACHE_BYTES_LEAST), 1 << 30), 1)
         self._home.log_set_config(db.DB_LOG_AUTO_REMOVE, True)
@@ -41,7 +41,7 @@ class Opened:
         self._file = DataFile(options.engine_directory / "records.db")
 
     def __enter__(self) -> None:
-        with self._door:  # for fairness: a thread that returns queues behind one that is waiting
+        with self._entry_lock:  # for fairness: a thread that returns queues behind one that is waiting
             self._turn.acquire()
 
     def __exit__(self, *_: object) -> None:

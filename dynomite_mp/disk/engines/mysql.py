@@ -14,7 +14,7 @@ raises: a counter (8), and random bytes of the store's process (8). Earlier rele
 
 Invariants:
 - A read or write succeeds only on the rows that this store has left. It checks the version in its own transaction.
-- The store opens only tables with equal versions. A dump restores that row last, so an incomplete table lacks it.
+- The store opens only tables with equal versions. A dump restores that row last, so an incomplete table is missing it.
 """
 
 import contextlib

@@ -124,7 +124,7 @@ class Membership:
             return self._finish()
         updates = self._exchanger.admission.admit(packet)
         if updates is not None and (sender := self.view.members.get(packet.sender)) is not None:
-            sender.stamp = packet.stamp
+            sender.timestamp = packet.timestamp
         for raw in updates or ():
             self._hear(raw, from_exchange=packet.kind is Kind.RECORDS)
         if updates is not None or packet.kind is not Kind.RECORDS:

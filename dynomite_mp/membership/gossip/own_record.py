@@ -47,7 +47,7 @@ class Identity:
     new_addresses: tuple[Address, ...] = ()
     """The addresses of its starts since a move that no peer has confirmed."""
     unknown_boot: int = 0
-    """From this boot on, a record with any other address may stand for writes that this data_dir lacks."""
+    """From this boot on, a record with any other address may stand for writes that this data_dir is missing."""
 
 
 class OwnRecord:

@@ -1,8 +1,8 @@
 """The format of gossip packets. Each is one self-contained datagram, and may arrive in any order and more than once.
 
-    "DG" version flags [HMAC-SHA256] msgpack [kind, sender, fingerprint, stamp, body, rumours, address, changes]
+    "DG" version flags [HMAC-SHA256] msgpack [kind, sender, fingerprint, timestamp, body, rumours, address, changes]
 
-`sender` is a node id, `fingerprint` sums up its view of the cluster (view.py), `stamp` is its hybrid
+`sender` is a node id, `fingerprint` sums up its view of the cluster (view.py), `timestamp` is its hybrid
 clock. The body depends on the kind; rumours ride on every kind: each is either Update as a list
 (record.py) or a record of Netflix Dynomite's gossip text as a string. Later versions may append to every list.
 `address` is a hash of the address that the sender announces, or 0 while it is not announced (admission.py).
@@ -69,7 +69,7 @@ class Packet:
     kind: Kind
     sender: int
     fingerprint: int
-    stamp: int
+    timestamp: int
     body: list[Any]
     rumours: list[Any]
     address_hash: int | None = None
@@ -87,13 +87,13 @@ class Writer:
 
     sender: int
     key: bytes | None = None
-    stamp: int = 0
+    timestamp: int = 0
 
     def encode(
         self, kind: Kind, fingerprint: int, body: Sequence[Any], rumours: Sequence[bytes] = (), tail: Sequence[int] = ()
     ) -> bytes:
         """Return a packet. The rumours must be encoded already. `tail` has the fields after them."""
-        front = msgpack.packb((kind, self.sender, fingerprint, self.stamp, body))
+        front = msgpack.packb((kind, self.sender, fingerprint, self.timestamp, body))
         # The rumours become the sixth element of the array just packed, without being packed again.
         back = _array_head(len(rumours)), *rumours, *map(msgpack.packb, tail)
         content = b"".join((_array_head(6 + len(tail)), memoryview(front)[1:], *back))
@@ -143,18 +143,18 @@ class BadMac(BadUpdate):
 def _check(plain: Any) -> Packet:
     if not isinstance(plain, list) or len(plain) < 6:
         raise BadUpdate("a packet is a longer list")
-    kind, sender, fingerprint, stamp, body, rumours, *tail = plain
+    kind, sender, fingerprint, timestamp, body, rumours, *tail = plain
     if type(kind) is not int or kind not in _BODIES or not is_id(sender):
         raise BadUpdate("a packet has a wrong kind or sender")
-    if not _is_number(fingerprint, LARGEST_ID) or not _is_number(stamp, LARGEST_ID):
-        raise BadUpdate("a packet has a wrong fingerprint or stamp")
+    if not _is_number(fingerprint, LARGEST_ID) or not _is_number(timestamp, LARGEST_ID):
+        raise BadUpdate("a packet has a wrong fingerprint or timestamp")
     if not isinstance(body, list) or not isinstance(rumours, list):
         raise BadUpdate("a packet lacks its body or rumours")
     shape = _BODIES[Kind(kind)]
     if len(body) < len(shape) or not all(fits(value) for fits, value in zip(shape, body, strict=False)):
         raise BadUpdate(f"a packet of kind {kind} has a wrong body")
     origin = tail[:2] if len(tail) >= 2 and all(map(_sequence, tail[:2])) else ()
-    return Packet(Kind(kind), sender, fingerprint, stamp, body, rumours, *origin)
+    return Packet(Kind(kind), sender, fingerprint, timestamp, body, rumours, *origin)
 
 
 def _is_number(value: Any, largest: int) -> bool:

@@ -198,7 +198,7 @@ class Member:
 
     __slots__ = (
         "boot", "changed_ms", "edition", "heard_ms", "hints", "incarnation", "liveness", "node_id", "profile",
-        "round_trip", "stamp", "state", "suspicion",
+        "round_trip", "state", "suspicion", "timestamp",
     )  # fmt: skip
 
     def __init__(self, update: Update, profile: Profile, now_ms: int) -> None:
@@ -216,7 +216,7 @@ class Member:
         """When the member last answered this node directly."""
         self.changed_ms = now_ms
         """When its liveness last changed."""
-        self.stamp = 0
+        self.timestamp = 0
         """Its hybrid clock, as last heard."""
 
     @property

@@ -17,7 +17,7 @@ class ExtensionFields(NamedTuple):
     clock: int = 0
     flags: int = 0
     protocol: int = 2
-    stamp: int = 0
+    timestamp: int = 0
     origin_node: int = 0
     origin_boot: int = 0
     origin_worker: int = 0

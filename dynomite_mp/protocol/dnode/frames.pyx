@@ -40,8 +40,8 @@ from dynomite_mp.protocol.redis.resp cimport next_reply, next_request
 DnodeFrame = namedtuple("DnodeFrame", "id type flags version same_dc data payload skipped")
 ExtensionFields = namedtuple(
     "ExtensionFields",
-    "fields clock flags protocol stamp origin_node origin_boot origin_worker sequence conflict_class epoch data_set "
-    "version run contained",
+    "fields clock flags protocol timestamp origin_node origin_boot origin_worker sequence conflict_class "
+    "epoch data_set version run contained",
     defaults=(0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0),
 )
 cdef dict ERROR_NAMES = {
@@ -142,7 +142,7 @@ def pack_extension(fields) -> bytes:
     cdef char out[EXTENSION_MOST]
     cdef Extension e
     e.writes_len = 0
-    (e.fields, e.clock, e.flags, e.protocol, e.stamp, e.origin_node, e.origin_boot, e.origin_worker, e.sequence,
+    (e.fields, e.clock, e.flags, e.protocol, e.timestamp, e.origin_node, e.origin_boot, e.origin_worker, e.sequence,
      e.conflict_class, e.epoch, e.data_set, e.version, e.run, e.contained) = fields
     return out[:encode_extension(out, &e)]
 
@@ -153,7 +153,7 @@ def unpack_extension(bytes data):
     if not decode_extension(data, len(data), &e):
         return None
     return ExtensionFields(
-        e.fields, e.clock, e.flags, e.protocol, e.stamp, e.origin_node, e.origin_boot, e.origin_worker, e.sequence,
+        e.fields, e.clock, e.flags, e.protocol, e.timestamp, e.origin_node, e.origin_boot, e.origin_worker, e.sequence,
         e.conflict_class, e.epoch, e.data_set, e.version, e.run, e.contained,
     )
 

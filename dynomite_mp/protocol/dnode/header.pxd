@@ -105,11 +105,11 @@ cpdef enum:                     # Extension.flags
     EXTENSION_LOCAL_ONLY = 1    # request: answer from your own datastore, no fail-over, no fan-out
     EXTENSION_LEADER = 2          # request: you are the key's leader; execute, then replicate the effect
     EXTENSION_RESENT = 4        # request: sent before, perhaps executed
-    EXTENSION_MISSED = 4        # leader's reply: racks missed the effect and may not know; stamp has a bit per rack
+    EXTENSION_MISSED = 4        # leader's reply: racks missed the effect and may not know; timestamp has a bit per rack
     EXTENSION_NOT_EXECUTED = 8  # reply: the request never reached the datastore; it counts as missed
     EXTENSION_FIRST = 8         # request: the key's first effect since another node was its leader; `contained` is
     #                             the newest write that this leader had before
-    EXTENSION_STALE = 16        # reply: skipped, a newer write exists; stamp is its timestamp, if known
+    EXTENSION_STALE = 16        # reply: skipped, a newer write exists; timestamp is its timestamp, if known
     EXTENSION_NO_RELAY = 16     # request with EXTENSION_LEADER: do not relay; another leader may miss sender's writes
     EXTENSION_CATCHING_UP = 32  # reply to a write: computed from a value that may be missing some or all earlier
     #                             writes; with FORCE_READ only some, as in the reply to a declined read
@@ -123,7 +123,7 @@ cpdef enum:                     # Extension.flags
     EXTENSION_LEVEL_MASK = 3
 
 cpdef enum:                     # Extension.fields; a group is present as a whole or not at all
-    EXTENSION_STAMP = 1         # stamp
+    EXTENSION_TIMESTAMP = 1         # timestamp
     EXTENSION_ORIGIN = 2        # origin_node, origin_boot, origin_worker, sequence, conflict_class
     EXTENSION_EPOCH = 4         # epoch
     EXTENSION_DATA_SET = 8      # data_set
@@ -137,7 +137,7 @@ cdef struct Extension:
     uint64_t clock              # the sender's hybrid logical clock
     uint32_t flags              # EXTENSION_LOCAL_ONLY ...; bits without a name are ignored
     uint32_t protocol           # 2 or 3: the RESP version of the client, or of the reply
-    uint64_t stamp              # the write's timestamp
+    uint64_t timestamp              # the write's timestamp
     uint64_t origin_node        # of the write: (node, boot, worker) and its sequence number there
     uint32_t origin_boot
     uint32_t origin_worker
@@ -166,12 +166,12 @@ cdef void put_origin(char* out, uint64_t node, uint32_t boot, uint32_t worker, u
 cdef void take_origin(const char* p, Extension* e) noexcept nogil
 
 
-cdef inline void put_step(char* out, uint32_t stamp, uint8_t sequence, uint8_t conflict_class) noexcept nogil:
+cdef inline void put_step(char* out, uint32_t timestamp, uint8_t sequence, uint8_t conflict_class) noexcept nogil:
     cdef unsigned char* to = <unsigned char*>out
-    to[0] = <unsigned char>(stamp >> 24)
-    to[1] = <unsigned char>(stamp >> 16)
-    to[2] = <unsigned char>(stamp >> 8)
-    to[3] = <unsigned char>stamp
+    to[0] = <unsigned char>(timestamp >> 24)
+    to[1] = <unsigned char>(timestamp >> 16)
+    to[2] = <unsigned char>(timestamp >> 8)
+    to[3] = <unsigned char>timestamp
     to[4] = sequence
     to[5] = conflict_class
 
@@ -183,7 +183,7 @@ cdef inline size_t step_len(const char* p) noexcept nogil:
 
 cdef inline void take_step(const char* p, Extension* e) noexcept nogil:
     cdef const unsigned char* step = <const unsigned char*>p
-    e.stamp += <uint64_t>step[0] << 24 | <uint64_t>step[1] << 16 | <uint64_t>step[2] << 8 | step[3]
+    e.timestamp += <uint64_t>step[0] << 24 | <uint64_t>step[1] << 16 | <uint64_t>step[2] << 8 | step[3]
     e.sequence += step[4]
     e.conflict_class = step[5] & ~<int>STEP_HAS_ORIGIN
     if step[5] & STEP_HAS_ORIGIN:

@@ -61,7 +61,7 @@ cdef enum:
     KEY_CLOCK = 1
     KEY_FLAGS = 2
     KEY_PROTOCOL = 3
-    KEY_STAMP = 4
+    KEY_TIMESTAMP = 4
     KEY_ORIGIN_NODE = 5
     KEY_ORIGIN_BOOT = 6
     KEY_ORIGIN_WORKER = 7
@@ -450,8 +450,8 @@ cdef size_t encode_extension(char* out, const Extension* e) noexcept nogil:
     at = put_u64(at, KEY_CLOCK, e.clock)
     at = put_u32(at, KEY_FLAGS, e.flags)
     at = put_small(at, KEY_PROTOCOL, e.protocol)
-    if e.fields & EXTENSION_STAMP:
-        at = put_u64(at, KEY_STAMP, e.stamp)
+    if e.fields & EXTENSION_TIMESTAMP:
+        at = put_u64(at, KEY_TIMESTAMP, e.timestamp)
         fields += 1
     if e.fields & EXTENSION_ORIGIN:
         at = put_u64(at, KEY_ORIGIN_NODE, e.origin_node)
@@ -567,8 +567,8 @@ cdef size_t skip_value(const unsigned char* p, size_t n, size_t at) noexcept nog
 cdef inline bint keep_field(Extension* e, int key, uint64_t value) noexcept nogil:
     if key == KEY_CLOCK:
         e.clock = value
-    elif key == KEY_STAMP:
-        e.stamp = value
+    elif key == KEY_TIMESTAMP:
+        e.timestamp = value
     elif key == KEY_ORIGIN_NODE:
         e.origin_node = value
     elif key == KEY_SEQUENCE:
@@ -613,9 +613,9 @@ cdef inline size_t read_fixed(
     seen[0] = 1 << KEY_VERSION | 1 << KEY_CLOCK | 1 << KEY_FLAGS | 1 << KEY_PROTOCOL
     at = 21
     left[0] -= 4
-    if n >= at + 10 and left[0] >= 1 and u[at] == KEY_STAMP and u[at + 1] == UINT64:
-        e.stamp = get_u64(u + at + 2)
-        seen[0] |= 1 << KEY_STAMP
+    if n >= at + 10 and left[0] >= 1 and u[at] == KEY_TIMESTAMP and u[at + 1] == UINT64:
+        e.timestamp = get_u64(u + at + 2)
+        seen[0] |= 1 << KEY_TIMESTAMP
         at += 10
         left[0] -= 1
     u += at
@@ -685,8 +685,8 @@ cdef int decode_extension(const char* p, size_t n, Extension* e) noexcept nogil:
         return 0
     if not read_map(u, n, at, entries, e, &seen) or not seen & 1 << KEY_VERSION:
         return 0
-    if seen & 1 << KEY_STAMP:
-        e.fields |= EXTENSION_STAMP
+    if seen & 1 << KEY_TIMESTAMP:
+        e.fields |= EXTENSION_TIMESTAMP
     if seen & ORIGIN_KEYS == ORIGIN_KEYS:
         e.fields |= EXTENSION_ORIGIN
     if seen & 1 << KEY_EPOCH:

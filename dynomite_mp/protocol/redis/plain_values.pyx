@@ -43,7 +43,7 @@ cdef enum:
     HASH_PACKED = 16
     ZSET_PACKED = 17
     LIST_PACKED = 18
-    STREAM_2 = 19                   # with numbers that the first form lacks
+    STREAM_2 = 19                   # with numbers that the first form is missing
     SET_PACKED = 20
     STREAM_3 = 21                   # and when a consumer was active
     TIMED_HASH_PACKED = 25

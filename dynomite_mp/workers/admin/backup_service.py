@@ -106,9 +106,9 @@ def _open_listeners(config: Config) -> list[Address]:
     return [address for address in listeners if address.path is None]
 
 
-def has_foreign_keys(view: ClusterView, figures: NodeMetrics) -> bool:
-    troubles = {row.trouble for row in figures.cluster.replicas if row.address == view.topology.local.address}
-    return troubles == {HAS_FOREIGN_KEYS} or bool(figures.total("datastore_refused"))
+def has_foreign_keys(view: ClusterView, metrics: NodeMetrics) -> bool:
+    troubles = {row.trouble for row in metrics.cluster.replicas if row.address == view.topology.local.address}
+    return troubles == {HAS_FOREIGN_KEYS} or bool(metrics.total("datastore_refused"))
 
 
 def _listed(address: Address | None) -> tuple[str, int, str | None] | None:
@@ -125,18 +125,18 @@ class BackupService:
         self.has_stray_keys = context.config.stray_script_keys
         """A reload may change these two."""
 
-    def report(self, view: ClusterView, figures: NodeMetrics, usage: Usage | None) -> dict[str, Any]:
+    def report(self, view: ClusterView, metrics: NodeMetrics, usage: Usage | None) -> dict[str, Any]:
         config, nodes = self._context.config, list(view.topology.nodes())
         stats_ports = {(row.host, row.port): row.stats_port or config.stats_listen.port for row in view.rows}
         ids = {node.address: node_id(node) for node in nodes}
         may_use_disk = config.data_store is not DataStore.REDIS and config.datastore is not None  # memcached's extstore
-        syncs = figures.total("log_full_syncs")
+        syncs = metrics.total("log_full_syncs")
         return {
             "id": next(node_id(node) for node in nodes if node.is_local),
-            "state": node_state(figures).name,
-            "last_sync": f"{figures.identity.started_at_s}-{syncs}" if syncs else "",  # each full sync has another
-            "is_outside": bool(figures.total("outside_cluster")),
-            "has_foreign_keys": has_foreign_keys(view, figures),
+            "state": node_state(metrics).name,
+            "last_sync": f"{metrics.identity.started_at_s}-{syncs}" if syncs else "",  # each full sync has another
+            "is_outside": bool(metrics.total("outside_cluster")),
+            "has_foreign_keys": has_foreign_keys(view, metrics),
             "cluster_name": SECURITY.identity.names[0],  # a reload may have changed it
             "cluster_names": SECURITY.identity.names,
             "seeds": config.seed_addresses,
@@ -169,7 +169,7 @@ class BackupService:
                     "for": ids.get(row.name, row.name), "size_bytes": row.size_bytes, "oldest_ms": row.oldest_ms,
                     "is_dirty": bool(row.dirty),
                 }
-                for row in figures.cluster.hints
+                for row in metrics.cluster.hints
             ],
         }  # fmt: skip
 

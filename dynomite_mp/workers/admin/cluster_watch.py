@@ -88,7 +88,7 @@ class ClusterWatch:
             deleted_runtime_dir="" if (runtime_dir / LOCK_NAME).exists() else str(runtime_dir),
             settings=tuple(self._shared_settings(usage).items()),
             shortcoming=self.datastore.shortcoming,
-            has_foreign_keys=has_foreign_keys(self._source.view, self._source.figures()),
+            has_foreign_keys=has_foreign_keys(self._source.view, self._source.node_metrics()),
         )
 
     def _shared_settings(self, usage: Usage | None) -> dict[str, str]:

@@ -2,7 +2,8 @@
 
 It also asks the supervisor to restart a managed datastore that is stuck in a script. Such a server ignores SIGTERM, and
 refuses SCRIPT KILL once the script has written. It replies BUSY, unless the script hangs inside one call such as
-`string.find`. So a silent datastore also counts as stuck if an io worker has waited for a script since the last ping.
+`string.find`. So an unresponsive datastore also counts as stuck if an io worker has waited for a script since the last
+ping.
 
 The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
 

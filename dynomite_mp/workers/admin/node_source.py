@@ -43,7 +43,7 @@ class SlabSource:
         """The clock of the heartbeats."""
         return time.monotonic_ns()
 
-    def figures(self) -> NodeMetrics:
+    def node_metrics(self) -> NodeMetrics:
         return read_node(self._slab, self._identity)
 
     def slow_script_seconds(self) -> int:
@@ -62,7 +62,7 @@ class SlabSource:
         self._window.forget(time.monotonic(), read_histograms(self._slab))
 
     def info(self) -> dict[str, Any]:
-        node = self.figures()
+        node = self.node_metrics()
         return info_document.info_document(
             info_document.InfoInput(
                 node,
@@ -75,7 +75,7 @@ class SlabSource:
         )
 
     def report(self) -> NodeReport:
-        return report_of(self.figures(), self.view.topology, self.now_ns(), time.time())
+        return report_of(self.node_metrics(), self.view.topology, self.now_ns(), time.time())
 
     def latencies(self) -> dict[str, Latency]:
         return samples.latencies(self._slab)
@@ -93,7 +93,7 @@ class SlabSource:
     def metrics(self, report: NodeReport | None = None, *, has_log: bool = False) -> tuple[bytes, str]:
         from dynomite_mp.metrics import prometheus as metrics  # several MB that a node without a scraper need not have
 
-        node = self.figures()
+        node = self.node_metrics()
         given = metrics.MetricsInput(
             node, read_histograms(self._slab), self._system(node), CLASS_OF_COMMAND, self.now_ns()
         )
@@ -111,4 +111,4 @@ class SlabSource:
         now_s = time.monotonic()
         self._processes.keep_only({process.pid for process in node.processes})
         read = {process.pid: self._processes.read(process.pid, process.role, now_s) for process in node.processes}
-        return {pid: figures for pid, figures in read.items() if figures is not None}
+        return {pid: usage for pid, usage in read.items() if usage is not None}

@@ -110,7 +110,7 @@ class Recorder:
         self._counted, self._period, self._lags_ms = counted, period, (0, 0)
 
     def _observe(self, now_s: float) -> Observation:
-        node, topology = self._source.figures(), self._source.view.topology
+        node, topology = self._source.node_metrics(), self._source.view.topology
         report = report_of(node, topology, self._source.now_ns(), now_s)
         backups: Any = {"backup_progress": self._backups.progress(), "last_backup_s": last_backup.read(self._data_dir)}
         connected = {(peer.host, peer.port) for peer in node.cluster.peers if peer.links_up}

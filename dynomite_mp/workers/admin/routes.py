@@ -80,7 +80,7 @@ class NodeSource(Protocol):
 
     view: ClusterView
 
-    def figures(self) -> NodeMetrics: ...
+    def node_metrics(self) -> NodeMetrics: ...
 
     def info(self) -> dict[str, Any]: ...
 
@@ -138,19 +138,19 @@ class RestService:
         return Answer.text(help_text())
 
     async def health_live(self, words: Words) -> Answer:
-        verdict = health.live(self._source.figures(), self._source.now_ns())
+        verdict = health.live(self._source.node_metrics(), self._source.now_ns())
         return Answer.json({"live": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
     async def health_ready(self, words: Words) -> Answer:
-        verdict = health.ready(self._source.figures(), self._source.now_ns())
+        verdict = health.ready(self._source.node_metrics(), self._source.now_ns())
         return Answer.json({"ready": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
     async def health_synced(self, words: Words) -> Answer:
-        verdict = health.synced(self._source.figures(), self._source.now_ns())
+        verdict = health.synced(self._source.node_metrics(), self._source.now_ns())
         return Answer.json({"synced": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
     async def health_settled(self, words: Words) -> Answer:
-        verdict = health.settled(self._source.figures(), self._source.now_ns())
+        verdict = health.settled(self._source.node_metrics(), self._source.now_ns())
         return Answer.json({"settled": verdict.good, "reasons": list(verdict.reasons)}, 200 if verdict.good else 503)
 
     async def health_cluster(self, words: Words) -> Answer:
@@ -175,7 +175,7 @@ class RestService:
         return Answer(200, console.read(name), console.CONTENT_TYPES[name], console.HEADERS)
 
     def _cluster(self) -> ClusterDocument:
-        node = self._source.figures()
+        node = self._source.node_metrics()
         return ClusterDocument(self._source.view, node.identity, health.node_state(node), node.cluster)
 
     async def cluster_describe(self, words: Words) -> Answer:
@@ -188,7 +188,7 @@ class RestService:
         return Answer.text(self._cluster().seeds())
 
     async def get_state(self, words: Words) -> Answer:
-        return Answer.text(f"State: {health.node_state(self._source.figures()).name}\n")
+        return Answer.text(f"State: {health.node_state(self._source.node_metrics()).name}\n")
 
     async def get_consistency(self, words: Words) -> Answer:
         read, write = self._settings.read_consistency, self._settings.write_consistency
@@ -255,10 +255,10 @@ class RestService:
     def _is_outside(self) -> bool:
         """Return whether this node knows no member, as before it is added and after its removal."""
         is_alone = all(node.is_local for node in self._source.view.topology.nodes())
-        return is_alone and bool(self._source.figures().total("outside_cluster"))
+        return is_alone and bool(self._source.node_metrics().total("outside_cluster"))
 
     def _repair(self) -> RepairRow | None:
-        return next(iter(self._source.figures().cluster.repairs), None)
+        return next(iter(self._source.node_metrics().cluster.repairs), None)
 
     async def set_repair(self, words: Words) -> Answer:
         """Start or stop a repair. `start` returns the name of the run once it shows in `/repair`."""
@@ -282,11 +282,11 @@ class RestService:
         return answer if answer is not OK else Answer.text("the replication process does not answer\n", 503)
 
     async def homes(self, words: Words) -> Answer:
-        return Answer.json({"homes": [asdict(row) for row in self._source.figures().cluster.homes]})
+        return Answer.json({"homes": [asdict(row) for row in self._source.node_metrics().cluster.homes]})
 
     async def move_home(self, words: Words) -> Answer:
         """A rule is named by its place in /homes, since a prefix can hold any character."""
-        cluster = self._source.figures().cluster
+        cluster = self._source.node_metrics().cluster
         rules = {str(number): row.rule for number, row in enumerate(cluster.homes)}
         names = sorted({member.dc for member in cluster.members})
         if words["verb"] not in ("move", "force"):
@@ -360,7 +360,7 @@ class RestService:
             return Answer.text("a node's state is set to 'standby', 'writes_only', 'resuming' or 'normal'\n", 400)
         answer = await self._set("node_state", wanted.lower())
         for _ in range(STATE_POLLS if answer is OK else 0):
-            if health.node_state(self._source.figures()) is NodeState[wanted]:
+            if health.node_state(self._source.node_metrics()) is NodeState[wanted]:
                 break  # get_state reads from gossip, which learns of the change later
             await asyncio.sleep(STATE_POLL_S)
         return answer
@@ -390,7 +390,7 @@ class RestService:
     async def backup_node(self, words: Words) -> Answer:
         assert self._backups is not None
         usage = (await self._watch.datastore.usage.get())[0] if self._watch else None
-        return Answer.json(self._backups.report(self._source.view, self._source.figures(), usage))
+        return Answer.json(self._backups.report(self._source.view, self._source.node_metrics(), usage))
 
     async def backup_positions(self, words: Words) -> Answer:
         assert self._watch is not None

@@ -153,7 +153,7 @@ class AdminWorker(Worker):
     async def _force_election(self) -> tuple[int, str]:
         """Force the log's election, or a stuck switch. Before the switch, an absent node may be pinned to fan-out."""
         assert self._source is not None
-        if not self._source.figures().cluster.mode.reason.endswith(STUCK_SWITCH):
+        if not self._source.node_metrics().cluster.mode.reason.endswith(STUCK_SWITCH):
             return await self._topology.ask("log", "election")
         try:
             await self.link.set("election", "force")

@@ -59,7 +59,7 @@ class CallError(DynomiteError):
     """A node could not be asked, or did not answer, or answered an error."""
 
 
-class CNodeError(CallError):
+class NetflixNodeError(CallError):
     """The node runs Netflix Dynomite, so it has no replication process to call."""
 
 
@@ -172,7 +172,7 @@ class PeerCalls:
                 if not link.is_ours and (
                     is_ours or kind == CALLS or any(payload.startswith(questions.OURS_ONLY) for payload in payloads)
                 ):
-                    raise CNodeError(f"{address} is a C node", "it cannot be asked")
+                    raise NetflixNodeError(f"{address} is a C node", "it cannot be asked")
                 replies = await self._send(link, payloads, is_forward, extensions)
         except TimeoutError:
             raise CallError(f"{address} did not answer within {timeout_ms} ms") from None

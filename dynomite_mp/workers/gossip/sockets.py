@@ -35,7 +35,7 @@ from dynomite_mp.workers.gossip.seed_sources import NameCache, SeedPoller, SeedS
 
 RECEIVE_LIMIT = 128
 RECEIVE_BUFFER_BYTES = 1024 * 1024
-PUBLISH_AFTER_S = 0.02
+ANNOUNCE_AFTER_S = 0.02
 """Changes that arrive within this time, for example when a rack fails, make one topology."""
 FAREWELL_S = 0.05
 """Pause between the two transmissions of a node's leave message."""
@@ -94,8 +94,8 @@ class GossipSockets:
         self._maps_ipv4 = False
         self._wakeup: asyncio.TimerHandle | None = None
         self._wakeup_ms = 0
-        self._published = 0
-        self._publish_planned = False
+        self._announced = 0
+        self._announce_planned = False
         self._tasks: set[asyncio.Task[None]] = set()
 
     # -- life ----------------------------------------------------------------------------------------------------------
@@ -109,14 +109,14 @@ class GossipSockets:
             loop.add_reader(self._socket.fileno(), self._on_readable)
         # Give the data path the configured topology at once, without waiting for any other node.
         self.membership.set_seeds(now_ms(), self.settings.base_seeds.seeds)
-        self._publish()
+        self._announce()
         self._poller.start()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_SEEDS_S):
                 await self._seeds_came.wait()
         self._started = True
         self._do(self.membership.start(now_ms(), self._seeds.seeds, self._seeds.contacts))
-        self._publish()
+        self._announce()
 
     async def close(self, *, for_good: bool = False) -> None:
         """Tell the other members that this node leaves, then stop all tasks and close the socket."""
@@ -198,9 +198,9 @@ class GossipSockets:
         for event in outputs.events:
             self._on_event(event)
         self._plan_wakeup(outputs.next_wakeup_ms)
-        if self.membership.version != self._published and not self._publish_planned:
-            self._publish_planned = True
-            asyncio.get_running_loop().call_later(PUBLISH_AFTER_S, self._publish)
+        if self.membership.version != self._announced and not self._announce_planned:
+            self._announce_planned = True
+            asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self._announce)
 
     def _plan_wakeup(self, at_ms: int) -> None:
         if self._wakeup is not None:
@@ -224,11 +224,11 @@ class GossipSockets:
         except OSError:
             self.send_failures += 1  # full buffer, no route, wrong family
 
-    def _publish(self) -> None:
-        self._publish_planned = False
+    def _announce(self) -> None:
+        self._announce_planned = False
         version = self.membership.version
-        if version != self._published:
-            self._published = version
+        if version != self._announced:
+            self._announced = version
             self._on_topology(version, self.membership.to_topology())
 
 

@@ -85,7 +85,7 @@ class GossipWorker(Worker):
         return read_stored(self.context.data_dir).map is not None
 
     def on_map_changed(self) -> None:
-        self.publish()
+        self.announce()
         self._following = asyncio.get_running_loop().create_task(self._follow_map(self._following))
 
     async def _follow_map(self, earlier: asyncio.Task[None] | None) -> None:
@@ -152,9 +152,9 @@ class GossipWorker(Worker):
 
     def _on_topology(self, version: int, blob: bytes) -> None:
         self._topology = (version, blob)
-        self.publish()
+        self.announce()
 
-    def publish(self) -> None:
+    def announce(self) -> None:
         """Send the whole topology to every reader. If a ring buffer is full, only the newest topology waits."""
         version, blob = self._topology
         if not blob:
@@ -184,7 +184,7 @@ class GossipWorker(Worker):
         super().on_control_set(setting)
         key, value = setting
         if key == "worker_started":
-            self.publish()
+            self.announce()
         elif key == "node_state":
             state = NodeState[str(value).upper()]
             self.slab.set_gauge("node_state", state)

@@ -34,7 +34,7 @@ class IoGauges:
             self._slab.set_gauge("server_ejected_at", int(time.time() * 1000))
 
     def refresh(self, links: list[DatastoreLink]) -> None:
-        for name, value in self._path.budgets.figures().items():
+        for name, value in self._path.budgets.statistics().items():
             self._slab.set_gauge(name, value)
         for group, name in GROUP_NAMES.items():
             up = sum(link.is_up for link in links if link.group == group)

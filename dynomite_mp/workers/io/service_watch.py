@@ -109,7 +109,7 @@ class Outlook:
     is_behind: bool = True
     """Its datastore may be missing more than the last moment's writes."""
     cannot_elect: bool = False
-    """It lacks the quorum, and too few replicas are reachable for an election to help."""
+    """It has no quorum, and too few replicas are reachable for an election to help."""
 
     @property
     def unreachable_places(self) -> frozenset[str]:
@@ -212,7 +212,7 @@ class ServiceWatch:
         return node, node and node.peers.changes, own
 
     def _check_first_worker(self, now_s: float, silence_s: float) -> None:
-        """The other nodes fail over when the first io worker is silent. A single node has nowhere to send clients."""
+        """Other nodes fail over if the first io worker is unresponsive. A single node has nowhere to send clients."""
         patience_s = silence_s + 2 * LOOK_S
         if now_s > self._looked_s + patience_s:  # this worker has not run, so confirmations may be unread
             self._confirmed_s = now_s

@@ -3,7 +3,7 @@
 This module owns the uvloop callbacks (the epoll set and the 10 ms timer). It opens the listeners, applies settings and
 drains the worker. Requests pass through `path/request_path`, never through this file.
 
-    uvloop --readable(epoll set)--> path.turn        doorbell --> drain_ring --> path.turn (other shards' ring buffers)
+    uvloop --readable(epoll set)--> path.turn        doorbell --> drain_ring --> path.turn (other workers' ring buffers)
            --10 ms while in flight-> path.tick       1 s --> tick: gauges, idle buffers
 """
 
@@ -44,7 +44,7 @@ from dynomite_mp.workers.io.listeners import Listeners
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.worker_moves import WorkerMoves
 from dynomite_mp.workers.io.path.request_path import RequestPath
-from dynomite_mp.workers.io.path.shard_link import ShardLink
+from dynomite_mp.workers.io.path.worker_link import WorkerLink
 from dynomite_mp.workers.io.peers.broadcasts import Broadcasts
 from dynomite_mp.workers.io.peers.mesh import PeerMesh
 from dynomite_mp.workers.io.peers.relay import Relay
@@ -90,8 +90,8 @@ class IoWorker(Worker):
             context.port.slab,
             self._sessions,
             RouteTable(topology),
-            shard_index=context.index,
-            shard_count=config.io_workers,
+            worker_index=context.index,
+            worker_count=config.io_workers,
             datastore_connections=config.datastore_connections,
             data_store=config.data_store,
         )
@@ -127,7 +127,7 @@ class IoWorker(Worker):
         self._moves = WorkerMoves(context, self._path, self._mesh, views, self._log, self._on_map, obstacle)
         for sender, ring in context.port.inbound:
             if sender.role is Role.IO:
-                self._path.shards.connect(sender.index, self._shard_link(sender, ring))
+                self._path.other_workers.connect(sender.index, self._worker_link(sender, ring))
         self._follow_topology(topology)
 
     def _follow_topology(self, topology: Topology) -> None:
@@ -216,11 +216,11 @@ class IoWorker(Worker):
             distinct_errors=config.distinct_errors,
         )
 
-    def _shard_link(self, sender: Endpoint, inbound: SpscRing) -> ShardLink:
+    def _worker_link(self, sender: Endpoint, inbound: SpscRing) -> WorkerLink:
         port = self.context.port
         outbound, spec = port.outbound[sender], port.specs[sender]
         self._spill.sweep(spec.index, outbound.producer_pos)
-        return ShardLink(
+        return WorkerLink(
             sender.index,
             outbound,
             inbound,
@@ -254,7 +254,7 @@ class IoWorker(Worker):
         self._timer.start()
         await self._moves.await_members()
         await self._mode.start()
-        self._path.shards.open()
+        self._path.other_workers.open()
         self._watch.start()
         self._listeners.open_to_clients(self.context.sockets[0], *self.context.sockets[2:])
         if self.config.io_uring:
@@ -262,7 +262,7 @@ class IoWorker(Worker):
                 self._path.share_calls()
             except OSError as refusal:
                 log.info("io_uring cannot be used (%s): many clients cost a tenth more CPU", refusal.strerror)
-        if self.config.io_workers == 1:  # otherwise each request from another shard would wake this worker twice
+        if self.config.io_workers == 1:  # otherwise each request from another worker would wake this one twice
             self._path.linger(self.context.port.doorbell.fd)
             self._path.linger(self._calls.path.fd)
 
@@ -292,7 +292,7 @@ class IoWorker(Worker):
         for link in self._links:
             link.close()
         self._path.close_all()
-        self._path.turn()  # publishes the hints for the writes that were not answered
+        self._path.turn()  # queues the hints for the writes that were not answered
 
     async def _until_no_clients(self, end: float) -> None:
         while self._path.clients and self._loop.time() < end:
@@ -453,7 +453,7 @@ class IoWorker(Worker):
         if sender.role is not Role.IO:
             return super().drain_ring(sender, ring)
         if ring.depth_bytes:
-            self._path.turn()  # serves the shard rings
+            self._path.turn()  # serves the ring buffers between io workers
         return 0
 
     # ---- datastore

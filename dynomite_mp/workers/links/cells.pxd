@@ -18,10 +18,10 @@ cdef struct IoCells:
     int client_eof
     int client_err
     int dropped
-    int shard_sent
-    int shard_received
-    int shard_replies_sent
-    int shard_replies_received
+    int worker_sent
+    int worker_received
+    int worker_replies_sent
+    int worker_replies_received
     int store_requests[4]   # by 2 * group + is_write
     int store_request_bytes[4]
     int store_responses[4]

@@ -463,7 +463,7 @@ class PeerLink:
     def _adopt(self, renewal: "Renewal") -> None:
         self._identity, self._generation = renewal._identity, renewal._generation
         self._certificate, self._claim = renewal._certificate, renewal._claim
-        SECURITY.publish_soon(self._loop)
+        SECURITY.update_gauges_soon(self._loop)
 
     def _on_still_busy(self, renewal: "Renewal") -> None:
         if self._renewal is renewal:
@@ -578,4 +578,4 @@ def _peer_row(host: str, port: int, links: list[PeerLink]) -> PeerRow:
 
 
 def lag_rows(lags: Mapping[str, Lag]) -> tuple[LagRow, ...]:
-    return tuple(LagRow(name, *figures) for name, figures in lags.items())
+    return tuple(LagRow(name, *statistics) for name, statistics in lags.items())

@@ -29,7 +29,7 @@ cdef class PeerOutConn(TargetConn):
     cdef size_t batch_bytes         # size of the open batch, from its header to the tail; 0: none is open
     cdef size_t batch_head_len
     cdef WriteId batch_id           # of its last write
-    cdef uint64_t batch_stamp
+    cdef uint64_t batch_timestamp
     cdef uint8_t batch_group        # the group and marks that all writes of the batch share
     cdef uint8_t batch_marks
     cdef object cipher              # peer_cipher.LinkCipher, None on a plain link
@@ -42,7 +42,7 @@ cdef class PeerOutConn(TargetConn):
     cdef int enqueue_log(self, const char* p, size_t n) except -1
     cdef void drop_one_way(self) noexcept
     cdef Slot* enqueue_write(self, Request* request, const char* p, size_t n) noexcept
-    cdef Slot* enqueue_step(self, Request* request, char* head, size_t head_len, uint64_t stamp,
+    cdef Slot* enqueue_step(self, Request* request, char* head, size_t head_len, uint64_t timestamp,
                             const char* p, size_t n) noexcept
     cdef bint is_next(self, Request* request) noexcept
     cdef bint may_join(self, Request* request, size_t n) noexcept

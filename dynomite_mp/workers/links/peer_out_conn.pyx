@@ -155,7 +155,7 @@ cdef class PeerOutConn(TargetConn):
         cdef const char* data = NULL
         cdef size_t data_len
         if self.batch_bytes and self.may_join(request, n):
-            return self.enqueue_step(request, head, 0, self.batch_stamp, p, n)
+            return self.enqueue_step(request, head, 0, self.batch_timestamp, p, n)
         data_len = self.path.describe_write(request, &data)
         if not self.takes_batches or self.cipher is not None or n > BATCHED_MOST or data_len > EXTENSION_MOST:
             return self.enqueue_frame(head, DNODE_REQ, data, data_len, p, n)
@@ -164,11 +164,12 @@ cdef class PeerOutConn(TargetConn):
                                            self.same_dc, data, data_len, SEVEN_DIGITS)
         self.batch_group, self.batch_marks = request.group, request.marks
         self.batch_id = request.id
-        return self.enqueue_step(request, head, self.batch_head_len, request.stamp, p, n)
+        return self.enqueue_step(request, head, self.batch_head_len, request.timestamp, p, n)
 
     cdef bint may_join(self, Request* request, size_t n) noexcept:
         return (request.group == self.batch_group and request.marks == self.batch_marks
-                and request.stamp >= self.batch_stamp and request.stamp - self.batch_stamp <= <uint32_t>-1
+                and request.timestamp >= self.batch_timestamp
+                and request.timestamp - self.batch_timestamp <= <uint32_t>-1
                 and n <= BATCHED_MOST and self.batch_bytes + n < BATCH_MOST
                 and (self.takes_origins or self.is_next(request)))
 
@@ -180,14 +181,15 @@ cdef class PeerOutConn(TargetConn):
                 and request.id.sequence >= self.batch_id.sequence
                 and request.id.sequence - self.batch_id.sequence <= <uint8_t>-1)
 
-    cdef Slot* enqueue_step(self, Request* request, char* head, size_t head_len, uint64_t stamp,
+    cdef Slot* enqueue_step(self, Request* request, char* head, size_t head_len, uint64_t timestamp,
                             const char* p, size_t n) noexcept:
         cdef Slot* slot
         if self.is_next(request):
-            put_step(head + head_len, <uint32_t>(request.stamp - stamp),
+            put_step(head + head_len, <uint32_t>(request.timestamp - timestamp),
                      <uint8_t>(request.id.sequence - self.batch_id.sequence), request.conflict)
         else:
-            put_step(head + head_len, <uint32_t>(request.stamp - stamp), 0, request.conflict | <int>STEP_HAS_ORIGIN)
+            put_step(head + head_len, <uint32_t>(request.timestamp - timestamp), 0,
+                     request.conflict | <int>STEP_HAS_ORIGIN)
             put_origin(head + head_len + BATCH_STEP, request.id.origin_node, request.id.origin_boot,
                        request.id.origin_worker, request.id.sequence)
             head_len += BATCH_ORIGIN
@@ -197,7 +199,7 @@ cdef class PeerOutConn(TargetConn):
             slot.head_len = <unsigned short>head_len
             self.batch_bytes += head_len + n
             self.batch_id = request.id
-            self.batch_stamp = request.stamp
+            self.batch_timestamp = request.timestamp
         return slot
 
     cdef void seal(self) noexcept:
@@ -319,7 +321,7 @@ cdef class PeerOutConn(TargetConn):
         self.reply_marks = extension.flags
         if extension.fields & EXTENSION_RUN:
             self.reply_run = extension.run
-        return self.path.heard_clock(self, max(extension.clock, extension.stamp))
+        return self.path.heard_clock(self, max(extension.clock, extension.timestamp))
 
     cdef int match(self, const char* p, size_t n) except -1:
         """Pass the reply just read to the slot whose id it echoes, or to a run of slots."""

@@ -26,7 +26,7 @@ class NoReport(DynomiteError):
 
 
 class ReportChannel:
-    """`serve(address, subject)` returns a report or raises NoReport. `silence` is the error if `other` is silent."""
+    """`serve(address, subject)` returns a report or raises NoReport. `silence` is the error for no answer."""
 
     def __init__(self, other: WorkerProxy, serve: Callable[[str, int], Awaitable[bytes]], silence: str) -> None:
         self._other = other

@@ -21,7 +21,7 @@ cdef struct Tally:                  # the first field of the struct in which a q
 
 cdef struct Request:              # three cache lines, ordered by when they are used
     # Used for every reply from a target.
-    void* client                    # SourceConn (borrowed), NULL once it is gone and for parts and shards
+    void* client                    # SourceConn (borrowed), NULL once it is gone and for parts and other workers
     Request* parent                 # of a part: the split request; in the free list: the next request
     void* fragments                 # SplitRequest (a counted reference) of a request that was split
     Tally* replies                  # of a quorum plan
@@ -48,7 +48,7 @@ cdef struct Request:              # three cache lines, ordered by when they are 
     uint16_t command                # id in the command table
     uint16_t error_code             # why the last target could not answer
     uint8_t klass                   # command class, for counters
-    uint8_t shard                   # 1 + io worker it came from, 0 for a source of our own
+    uint8_t worker                  # 1 + io worker it came from, 0 for a source of our own
     uint8_t conflict                # class of a write
     uint8_t marks                   # EXTENSION_* of the asking node
     uint8_t reply_marks             # EXTENSION_* for its reply
@@ -68,7 +68,7 @@ cdef struct Request:              # three cache lines, ordered by when they are 
     uint16_t put_off                # a read: how many racks declined it because they may be stale
     uint16_t remote_pending         # other datacenters whose verdict is awaited
     # Used only by fan-out.
-    uint64_t stamp                  # a write's timestamp, 0: none
+    uint64_t timestamp                  # a write's timestamp, 0: none
     WriteId id                      # of a timestamped write
     uint64_t refusing_racks         # racks whose datastore refused a write for now, before any took it
     char[24] reserve

@@ -27,7 +27,7 @@ from dynomite_mp.workers.links.tls_layer import TlsLayer
 log = logging.getLogger("dynomite_mp.security")
 
 HANDSHAKE_S: Final = 10.0
-PUBLISH_S: Final = 0.05
+GAUGES_S: Final = 0.05
 RENEWAL_GAP_S: Final = 0.05  # handshakes on all links at once could make a busy node look unresponsive
 LOG_AGAIN_S: Final = 60.0
 SHOWN_S: Final = 15.0  # in `status`; a refused node tries again every second
@@ -100,7 +100,7 @@ class LinkSecurity:
         """Returns what a process that accepts peers tells them about this node."""
         self.links: weakref.WeakSet[Link] = weakref.WeakSet()
         self._slab: SlabWriter | None = None
-        self._publishing: asyncio.TimerHandle | None = None
+        self._gauge_timer: asyncio.TimerHandle | None = None
         self._next_renewal_s = 0.0
         self._is_derived = False
         self._trusted: frozenset[bytes] = frozenset()
@@ -133,7 +133,7 @@ class LinkSecurity:
         """Review the links and update the gauges. Called once a second."""
         for link in list(self.links):
             link.review()
-        self._publish()
+        self._update_gauges()
 
     def renewal_delay_s(self) -> float:
         """Return how long a link has to wait before it opens its new connection, and reserve that turn."""
@@ -142,13 +142,13 @@ class LinkSecurity:
         self._next_renewal_s = turn_s + RENEWAL_GAP_S
         return turn_s - now_s
 
-    def publish_soon(self, loop: asyncio.AbstractEventLoop) -> None:
+    def update_gauges_soon(self, loop: asyncio.AbstractEventLoop) -> None:
         """Update the gauges once for all links that are replaced at about the same time."""
-        if self._publishing is None:
-            self._publishing = loop.call_later(PUBLISH_S, self._publish)
+        if self._gauge_timer is None:
+            self._gauge_timer = loop.call_later(GAUGES_S, self._update_gauges)
 
-    def _publish(self) -> None:
-        links, self._publishing = list(self.links), None
+    def _update_gauges(self) -> None:
+        links, self._gauge_timer = list(self.links), None
         if self._slab is not None:
             self._slab.set_gauge("peer_plain_links", sum(link.is_plain for link in links))
             self._slab.set_gauge("peer_outdated_links", sum(link.is_outdated for link in links))

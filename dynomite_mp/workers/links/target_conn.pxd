@@ -34,4 +34,4 @@ cdef class TargetConn(Conn):
 
 
 cdef uint64_t oldest_asked(list conns, uint64_t now_ns) noexcept
-cdef tuple queue_figures(list conns, SlabWriter slab, int in_length, int out_length)
+cdef tuple queue_statistics(list conns, SlabWriter slab, int in_length, int out_length)

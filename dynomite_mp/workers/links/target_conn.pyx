@@ -278,7 +278,7 @@ cdef uint64_t oldest_asked(list conns, uint64_t now_ns) noexcept:
     return oldest
 
 
-cdef tuple queue_figures(list conns, SlabWriter slab, int in_length, int out_length):
+cdef tuple queue_statistics(list conns, SlabWriter slab, int in_length, int out_length):
     """Return (unsent requests, their bytes, sent requests, their bytes), summed over the connections.
 
     `conns` may contain None. Each connection's queue lengths are recorded in the two histograms.

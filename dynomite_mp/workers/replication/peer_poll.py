@@ -17,7 +17,7 @@ from dynomite_mp.errors import ProtocolError
 from dynomite_mp.ipc.bulletin import PeerRow
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.dnode import questions
-from dynomite_mp.workers.calls.peer_calls import BROADCAST, CallError, CNodeError, PeerCalls
+from dynomite_mp.workers.calls.peer_calls import BROADCAST, CallError, NetflixNodeError, PeerCalls
 
 ASKED_MOST: Final = 5  # nodes per second
 ANSWER_MS: Final = 1500
@@ -66,7 +66,7 @@ class PeerPoll:
             asking = self._calls.ask_many(address, asked, timeout_ms=ANSWER_MS, kind=BROADCAST, is_hasty=True)
             ((reply, _),) = await asking
             one.state, one.misses = int(questions.call_answered(reply)), 0
-        except (CNodeError, ProtocolError):  # the node is alive, but does not know this request
+        except (NetflixNodeError, ProtocolError):  # the node is alive, but does not know this request
             one.misses = 0
         except CallError as problem:
             one.state, one.misses = NodeState.UNKNOWN, 0 if NOT_THERE in str(problem) else one.misses + 1

@@ -7,7 +7,7 @@ only on loopback.
 from typing import Final
 
 from dynomite_mp.ipc.proxies import WorkerProxy
-from dynomite_mp.workers.calls.peer_calls import CALLS, CallError, CNodeError, PeerCalls, UnknownVerbError
+from dynomite_mp.workers.calls.peer_calls import CALLS, CallError, NetflixNodeError, PeerCalls, UnknownVerbError
 from dynomite_mp.workers.links.report_channel import NoReport, ReportChannel
 
 ADMIN_S: Final = 2.0
@@ -24,7 +24,7 @@ class ReportRelay:
         self._calls.hurry(address, CALLS)  # the connection may be waiting to retry since the node was last down
         try:
             error, report = await self._calls.call(address, "report", subject, timeout_ms=CALL_MS)
-        except (CNodeError, UnknownVerbError):
+        except (NetflixNodeError, UnknownVerbError):
             raise NoReport("it runs Netflix Dynomite or an earlier release") from None
         except CallError:
             raise NoReport("its replication process does not answer") from None

@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.backup.currency import doubt_in, remote_doubt_in
 from tests.kit.admin_port import document, get
-from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
+from tests.kit.cluster import LAYOUTS, primary_first, rest, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import at, fails, succeeds, tool
 
@@ -31,7 +31,7 @@ def set_links(verb, node, others):
 def test_the_writes_on_both_sides_of_a_partition_count(tmp_path):
     with running_cluster(LAYOUTS["1x3"], peer_silence_ms=5000) as cluster:
         cluster.wait_leading()
-        *majority, isolated = lead_first(cluster.nodes)
+        *majority, isolated = primary_first(cluster.nodes)
         set_links("down", isolated, majority)
         wait_for(lambda: isinstance(majority[0].call("INCR", "majority"), int), 30, "a write")
         result = backed_up(tmp_path, "--rack", isolated.conf["rack"], *at(isolated))

@@ -69,7 +69,7 @@ def test_a_node_that_uses_fanout_beside_the_log_is_no_source(tmp_path):
         assert backup["keys"] == 2 and backup["sources"] != ["dc1/r3/0"]
 
 
-def test_a_backup_says_that_it_lacks_stray_script_keys(tmp_path):
+def test_a_backup_says_that_it_is_missing_stray_script_keys(tmp_path):
     with running_cluster({"dc1": {"r1": "oo"}}) as cluster:
         first, second = cluster.nodes
         assert "stray" not in str(succeeds("backup", "create", tmp_path, *at(first))["notes"])
@@ -94,11 +94,11 @@ def test_a_backup_names_the_databases_that_it_leaves_out(tmp_path):
 
 def test_a_datacenter_that_is_down_may_hold_writes(tmp_path):
     with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, homes=["dc1 database 1"]) as cluster:
-        near, far = cluster.nodes
+        near, remote = cluster.nodes
         cluster.wait_leading()
         assert near.call("SET", "key", 1) == b"OK"
         succeeds("backup", "create", tmp_path, *at(near))
-        far.stop()
+        remote.stop()
         assert "in the datacenter dc2" in fails("restore", tmp_path, "--replace", *at(near))
         refusal = near.command("home", "move", "database 1", "dc2", "--conf", str(near.conf_path), timeout_s=60)
         assert refusal.returncode and "cannot be a home" in refusal.stderr
@@ -138,13 +138,13 @@ def test_a_repair_leaves_a_database_alone_that_only_one_node_serves():
 
 def test_a_node_whose_admin_port_is_unreachable_is_checked_too(monkeypatch):
     with running_cluster({"dc1": {"r1": "oo"}}, datastore_maxmemory_bytes=4 << 20) as cluster:
-        near, far = cluster.nodes
+        near, remote = cluster.nodes
         keys = [cluster.key_of(node) for node in cluster.nodes]
         assert [near.call("SET", key, 1) for key in keys] == [b"OK"] * 2
-        hide_admin_port(monkeypatch, far, near)
-        own = f"unix://{far.runtime_dir}/datastore.sock"
+        hide_admin_port(monkeypatch, remote, near)
+        own = f"unix://{remote.runtime_dir}/datastore.sock"
         assert "imported into itself" in fails("import", own, "--replace", "--until-idle", 0, *at(near))
         with kit.server() as store, kit.connect(store) as link:
-            kit.run(link, [("SET", cluster.key_of(far, str(n)), os.urandom(1 << 16)) for n in range(160)])
+            kit.run(link, [("SET", cluster.key_of(remote, str(n)), os.urandom(1 << 16)) for n in range(160)])
             assert "need at least 10 MiB" in fails("import", url_of(store), "--replace", "--dry-run", *at(near))
         assert near.call("MGET", *keys) == [b"1"] * 2

@@ -348,7 +348,7 @@ def test_a_resumed_import_fails_if_the_cluster_was_flushed(source, empty, while_
     assert empty.call("GET", "test") == b"1"
 
 
-def test_the_base_of_an_append_only_file_is_refused_if_it_lacks_writes(empty):
+def test_the_base_of_an_append_only_file_is_refused_if_it_is_missing_writes(empty):
     with kit.server(None, "--appendonly", "yes", "--appendfsync", "always") as store, kit.connect(store) as link:
         directory = Path(link.call("CONFIG", "GET", "dir")[1].decode())
         (base,) = directory.glob("appendonlydir/*.base.rdb")

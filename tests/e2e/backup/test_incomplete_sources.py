@@ -1,4 +1,4 @@
-"""A replica that lacks keys is no source of a backup, even if it is in sync whenever it is asked."""
+"""A replica that is missing keys is no source of a backup, even if it is in sync whenever it is asked."""
 
 import pytest
 

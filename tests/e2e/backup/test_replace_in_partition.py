@@ -11,7 +11,7 @@ from dynomite_mp.backup.target import open_target
 from dynomite_mp.cli.console import load
 from dynomite_mp.errors import BackupError
 from dynomite_mp.node.connections import admin_port
-from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
+from tests.kit.cluster import LAYOUTS, primary_first, rest, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.transfers import at, fails, succeeds
 
@@ -23,7 +23,7 @@ def reached(node):
 def test_a_partitioned_node_replaces_no_keys(tmp_path, monkeypatch):
     with running_cluster(LAYOUTS["1x3"], peer_silence_ms=5000) as cluster:
         cluster.wait_leading()
-        *majority, isolated = lead_first(cluster.nodes)
+        *majority, isolated = primary_first(cluster.nodes)
         assert isolated.call("SET", "old", 1) == b"OK"
         cluster.wait_equal()
         succeeds("backup", "create", tmp_path, *at(isolated))
@@ -55,11 +55,11 @@ def test_a_partitioned_node_replaces_no_keys(tmp_path, monkeypatch):
 def test_an_empty_node_does_not_show_that_unreachable_nodes_are_empty(tmp_path, layout, data_store, level):
     with running_cluster(layout, data_store=data_store, peer_silence_ms=5000) as cluster:
         cluster.wait_leading()
-        near, far = cluster.nodes
+        near, remote = cluster.nodes
         succeeds("backup", "create", tmp_path, *at(near))
         restore = "restore", tmp_path, "--consistency", level, *at(near)
         succeeds(*restore)
-        far.stop()
+        remote.stop()
         for extra in (("--dry-run",), ()):
             assert "may have keys" in fails(*restore, *extra)
         assert "--replace would leave" in fails(*restore, "--replace")

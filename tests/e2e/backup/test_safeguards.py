@@ -25,7 +25,7 @@ from dynomite_mp.node.connections import admin_port
 from dynomite_mp.workers.admin.routes import ROUTES
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
-from tests.kit.cluster import LAYOUTS, contents, lead_first, running_cluster
+from tests.kit.cluster import LAYOUTS, contents, primary_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.load.bare_store import Child, free_port, wait_for_ping
 from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
@@ -403,7 +403,7 @@ def test_only_foreign_keys_are_imported_from_the_datastore_of_a_node(monkeypatch
     """The node keeps its data_dir, as after a typing error in `servers`."""
     with running_cluster(LAYOUTS["1x3"]) as cluster, kit.server() as store, kit.connect(store) as link:
         cluster.wait_leading()
-        node, _, moved = lead_first(cluster.nodes)
+        node, _, moved = primary_first(cluster.nodes)
         node.call("SET", "own", 1), link.call("SET", "foreign", 1)
         cluster.wait_equal()
         moved.stop()

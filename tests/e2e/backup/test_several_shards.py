@@ -20,7 +20,7 @@ def with_tokens(*tokens):
     return prepare
 
 
-def test_a_restore_with_slots_deletes_the_keys_that_a_partitioned_node_lacks(tmp_path):
+def test_a_restore_with_slots_deletes_the_keys_that_a_partitioned_node_is_missing(tmp_path):
     slots = {"hash": "redis_slot", "hash_tag": '"{}"', "cluster_mode": "slots", "write_consistency": "DC_QUORUM"}
     layout = {"dc": {"a": "oo", "b": "o", "c": "o"}}
     with running_cluster(layout, prepare=with_tokens(8191, 16383, 16383, 16383), **slots) as cluster:

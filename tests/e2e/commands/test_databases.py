@@ -25,7 +25,7 @@ def test_replicas_get_all_databases():
         first, second, other = cluster.nodes
 
         def wait_equal():
-            wait_for(lambda: is_normal(other), 30, "a node that lacks nothing")
+            wait_for(lambda: is_normal(other), 30, "a node that is missing nothing")
             for database in DATABASES:
                 cluster.wait_equal(database)
                 assert contents(other, database=database)[b"n"][0][1] == b"40"
@@ -33,7 +33,7 @@ def test_replicas_get_all_databases():
         keys = [cluster.key_of(node) for node in (first, second)]
         with first.connect(30) as client:
             unit = [(b"MULTI",), (b"MSET", keys[0], 1, keys[1], 2), (b"INCR", keys[1]), (b"MGET", *keys), (b"EXEC",)]
-            # A watch ends with its lead, and new nodes are still taking theirs.
+            # A watch ends with its leader, and new nodes are still taking theirs.
             executed = wait_for(lambda: many(client, [(b"WATCH", *keys), *unit])[-1], 20, "leads that stay")
             assert executed == [b"OK", 3, [b"1", b"3"]]
             assert many(client, [(b"WATCH", *keys), (b"INCR", keys[1]), *unit])[-1] is None

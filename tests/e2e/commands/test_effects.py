@@ -147,16 +147,16 @@ def binary(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture(scope="module")
 def bare(binary: str) -> Iterator[tuple[BareStore, BareStore]]:
-    with BareStore(binary=binary) as lead, BareStore(binary=binary) as replica:
-        yield lead, replica
+    with BareStore(binary=binary) as leader, BareStore(binary=binary) as replica:
+        yield leader, replica
 
 
 @pytest.fixture(params=[2, 3])
 def stores(bare: tuple[BareStore, BareStore], request: pytest.FixtureRequest) -> tuple[Store, Store]:
-    lead, replica = Store(bare[0], request.param), Store(bare[1], 2)
-    lead.raw(request_of([b"FLUSHALL"]))
+    leader, replica = Store(bare[0], request.param), Store(bare[1], 2)
+    leader.raw(request_of([b"FLUSHALL"]))
     replica.raw(request_of([b"FLUSHALL"]))
-    return lead, replica
+    return leader, replica
 
 
 def words_of(line: str, lead: Store) -> list[bytes]:
@@ -173,7 +173,7 @@ def words_of(line: str, lead: Store) -> list[bytes]:
 
 
 def run(lead: Store, replica: Store, words: list[bytes]) -> bytes:
-    """As the lead does it; its reply."""
+    """As the leader does it; its reply."""
     now_ms = int(time.time() * 1000)
     request = absolute(request_of(words), now_ms)
     (reply,) = lead.raw(request)
@@ -197,15 +197,15 @@ def assert_equal(lead: Store, replica: Store, what: object) -> None:
 def test_the_effect_at_another_replica_is_what_the_command_did(
     stores: tuple[Store, Store], case: tuple[list[str], list[str]]
 ) -> None:
-    lead, replica = stores
+    leader, replica = stores
     before, commands = case
     for line in before:
-        request = request_of(words_of(line, lead))
-        lead.raw(request)
+        request = request_of(words_of(line, leader))
+        leader.raw(request)
         replica.raw(request)
     for line in commands:
-        run(lead, replica, words_of(line, lead))
-        assert_equal(lead, replica, line)
+        run(leader, replica, words_of(line, leader))
+        assert_equal(leader, replica, line)
 
 
 def test_every_lead_command_has_a_case() -> None:
@@ -217,12 +217,12 @@ def test_every_lead_command_has_a_case() -> None:
 @pytest.mark.parametrize("seed", range(3))
 def test_many_effects_in_a_row_keep_replicas_equal(stores: tuple[Store, Store], seed: int) -> None:
     """Random commands of a few keys, most of them of class lead, errors and empty replies among them."""
-    lead, replica = stores
+    leader, replica = stores
     chance = random.Random(seed)
     lines = [line for before, commands in cases() for line in before + commands if "@" not in line and "<" not in line]
     for _ in range(400):
-        run_any(lead, replica, words_of(chance.choice(lines), lead))
-    assert_equal(lead, replica, seed)
+        run_any(leader, replica, words_of(chance.choice(lines), leader))
+    assert_equal(leader, replica, seed)
 
 
 def run_any(lead: Store, replica: Store, words: list[bytes]) -> None:

@@ -144,7 +144,7 @@ def test_a_function_registers_no_other(connect):
     assert client.call("FUNCTION", "DELETE", "nested") == b"OK"
 
 
-def test_what_is_sorted_by_keys_that_a_replica_lacks_yet_ends_equal(cluster, connect):
+def test_what_is_sorted_by_keys_that_a_replica_is_missing_yet_ends_equal(cluster, connect):
     client = connect(0, 1)
     for node in cluster.owners(b"", "dc1", 1):
         with node.store() as store:
@@ -270,8 +270,8 @@ def test_info_counts_the_keys_of_all_owners(connect):
 
 
 def test_a_writer_at_the_lead_reads_what_those_whom_it_woke_have_left(nodes):
-    lead = nodes.start()
-    with lead.connect(30) as first, lead.connect(30) as second, lead.connect(30) as writer:
+    leader = nodes.start()
+    with leader.connect(30) as first, leader.connect(30) as second, leader.connect(30) as writer:
         for _ in range(20):
             for count, (waiter, *keys) in enumerate([(first, "a", "b"), (second, "b", "c")], 1):
                 waiter.send("BLMOVE", *keys, "LEFT", "LEFT", 0)

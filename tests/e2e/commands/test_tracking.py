@@ -46,7 +46,7 @@ class Cache:
         return self.values[key]
 
 
-def test_caches_end_with_the_last_value_and_drop_all_when_news_may_be_lost(cluster):
+def test_caches_end_with_the_last_value_and_drop_all_when_notifications_may_be_lost(cluster):
     keys = [cluster.key_of(node) for node in cluster.nodes[:2]]
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(1) as pool:
         writer, *clients = (stack.enter_context(node.connect(30)) for node in reversed(cluster.nodes))
@@ -118,9 +118,9 @@ def test_noloop_keeps_only_its_own_values_from_a_client(cluster, mode):
         wait_for(names_only_the_other_write, 60)
 
 
-def test_news_of_another_rack_count_for_what_may_have_been_read_there():
+def test_notifications_of_another_rack_count_for_what_may_have_been_read_there():
     with running_cluster({"dc1": {"r1": "o", "r2": "o"}}, peer_silence_ms=5000) as two, contextlib.ExitStack() as stack:
-        near, far = (stack.enter_context(node.store()) for node in two.nodes)
+        near, remote = (stack.enter_context(node.store()) for node in two.nodes)
         cache = Cache(stack.enter_context(two.nodes[0].connect(30)))
 
         def named():
@@ -128,7 +128,7 @@ def test_news_of_another_rack_count_for_what_may_have_been_read_there():
             for level, key in (("DC_ONE", "at home"), ("DC_ONE", "last"), ("DC_QUORUM", "by all")):
                 assert cache.call("DYNO_CONFIG:CONN_CONSISTENCY", level) == b"OK"
                 cache.values[key] = cache.call("GET", key)
-            far.call("SET", "at home", 1, "PX", 1), far.call("SET", "by all", 1, "PX", 1)
+            remote.call("SET", "at home", 1, "PX", 1), remote.call("SET", "by all", 1, "PX", 1)
             wait_for(lambda: cache.call("PING") and (b"by all" in cache.named or not cache.values), 30)
             return cache.named == {b"by all"}  # all are called back while the nodes still find each other
 

@@ -215,7 +215,7 @@ def test_a_node_that_is_away_leaves_no_gap(cluster: Cluster, clients: list[Resp]
     wait_for(lambda: not contents(owner), 20, "what it had to be gone")
 
 
-def test_all_keys_are_listed_while_every_rack_lacks_a_node() -> None:
+def test_all_keys_are_listed_while_every_rack_is_missing_a_node() -> None:
     with running_cluster(LAYOUTS["racks-of-two"]) as cluster, cluster.nodes[0].connect(timeout_s=30) as client:
         fill(cluster)
         cluster.wait_equal()

@@ -103,7 +103,7 @@ def test_an_expiry_with_an_option_is_the_same_through_the_lead_and_through_other
                 assert 400 < client.call("HTTL", key, "FIELDS", 1, "f")[0] <= 501, name
 
 
-def test_wait_counts_no_rack_that_lacks_the_write(cluster):
+def test_wait_counts_no_rack_that_is_missing_the_write(cluster):
     with cluster.nodes[0].connect(30) as client:
         assert client.call("WAIT", 2, 0) == 2
         store = psutil.Process(cluster.nodes[2].pid_of("datastore"))

@@ -1,4 +1,4 @@
-"""What a C node in another rack is sent: commands with the arguments that it knows, lest it closes the connection."""
+"""A Netflix Dynomite node in another rack gets only arguments that it knows, or it would close the connection."""
 
 from tests.e2e.compatibility.test_c_peer_resp3 import PlayedCNode
 from tests.kit.cluster import counters_of

@@ -1,6 +1,6 @@
-"""A RESP3 client whose key a C node owns: the C node answers in RESP2, the client gets what RESP3 says.
+"""A RESP3 client whose key a Netflix Dynomite node owns: that node answers in RESP2, and the client gets RESP3.
 
-The C node is played: it listens on the peer port, answers with version 1 and what the test gives it.
+The Netflix Dynomite node is played: it listens on the peer port, answers with version 1 and what the test gives it.
 """
 
 import socket

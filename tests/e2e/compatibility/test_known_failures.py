@@ -47,7 +47,7 @@ class Stage:
 
 def make_key(directory: Path) -> str:
     path = directory / "dynomite.pem"
-    key = rsa.generate_private_key(65537, 1024)  # the length that C nodes use
+    key = rsa.generate_private_key(65537, 1024)  # the length that Netflix Dynomite nodes use
     path.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()))
     return str(path)
 

@@ -16,12 +16,12 @@ def test_keys_and_missed_writes_of_the_first_release(tmp_path: Path) -> None:
             for member in filter(tarfile.TarInfo.isfile, stored):
                 (tmp_path / member.name).parent.mkdir(parents=True, exist_ok=True)
                 (tmp_path / member.name).write_bytes(stored.extractfile(member).read())
-        (lane,) = (tmp_path / "d1" / "hints").iterdir()
-        lane.rename(lane.with_name(f"node.{nodes[2].host}%3A{PEER_PORT}"))
+        (hint_log,) = (tmp_path / "d1" / "hints").iterdir()
+        hint_log.rename(hint_log.with_name(f"node.{nodes[2].host}%3A{PEER_PORT}"))
         for number, node in enumerate(nodes, 1):
             node.conf["data_dir"] = str(tmp_path / f"d{number}")
 
-    # However old the log is by now, it brings what the third node lacks.
+    # However old the log is by now, it brings what the third node is missing.
     layout = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}
     settings = {"warm_up": "off", "hint_age_ms_max": 0, "datastore_persistence": "aof_everysec"}
     with running_cluster(layout, prepare=prepare, **settings) as cluster:

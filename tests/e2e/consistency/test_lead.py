@@ -11,7 +11,7 @@ import pytest
 
 from tests.e2e.commands.test_effects import cases, words_of
 from tests.e2e.log.stage import PATIENT
-from tests.kit.cluster import Cluster, lead_first, running_cluster
+from tests.kit.cluster import Cluster, primary_first, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.nodes import Node
 
@@ -30,7 +30,7 @@ def empty(cluster: Cluster) -> None:
 
 
 def test_a_lead_has_the_overwrites_in_front_of_what_it_is_asked(cluster: Cluster) -> None:
-    """From the first request on: until a node has asked a lead, it does not count its overwrites."""
+    """From the first request on: until a node has asked a leader, it does not count its overwrites."""
     for node in cluster.nodes:
         with node.connect() as client:
             for start in range(0, 2000, 500):
@@ -122,14 +122,14 @@ def test_one_of_those_who_want_a_lock_gets_it(cluster: Cluster) -> None:
     assert not cluster.replica_problems()
 
 
-def settled_lead_first(cluster: Cluster) -> list[Node]:
-    """After a start or a pause one node stands in for another, until that one leads."""
+def settled_primary_first(cluster: Cluster) -> list[Node]:
+    """After a start or a pause one node takes over for another, until that one leads."""
     cluster.wait_leading()
-    return lead_first(cluster.nodes)
+    return primary_first(cluster.nodes)
 
 
 def test_when_a_node_is_killed_its_keys_are_led_elsewhere(cluster: Cluster) -> None:
-    victim, *others = settled_lead_first(cluster)
+    victim, *others = settled_primary_first(cluster)
     signal_all(victim.processes(), signal.SIGKILL)
     victim.wait()
     clients = [node.connect(timeout_s=20.0) for node in others]

@@ -26,7 +26,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def without_errors(cluster: Cluster, name: str, run: Callable[[str], Found]) -> tuple[str, Found]:
-    """The name of an attempt, and what it has found. Where requests failed while a node stood still, as all do on a
+    """The name of an attempt, and what it has found. Where requests failed while a node stalled, as all do on a
     machine that is suspended, there is another one: that is a fault, and these tests are about clusters without."""
     for attempt in range(ATTEMPTS):
         before = stalls(cluster)

@@ -129,11 +129,11 @@ def test_the_other_datacenter_is_away_as_well(cluster: Cluster) -> None:
 
 def test_a_write_that_the_datastore_drops_with_its_connection_is_not_lost(cluster: Cluster) -> None:
     """It runs on and keeps its identity, and the write counts as applied when the other datacenter sends it again."""
-    far = cluster.nodes[-1]
-    key = cluster.key_of(far)
+    remote = cluster.nodes[-1]
+    key = cluster.key_of(remote)
     wait_for(lambda: all(map(is_normal, cluster.nodes)), 30, "all to be NORMAL")
     assert cluster.nodes[0].call("SET", key, 1) == b"OK"
-    with far.store() as store:
+    with remote.store() as store:
         wait_for(lambda: store.call("GET", key) == b"1", 30, "the first write to arrive")
         store.call("CLIENT", "PAUSE", 30_000, "WRITE")
         assert cluster.nodes[0].call("INCR", key) == 2

@@ -27,7 +27,7 @@ def racks(*names, layout=disk_engines.ONE_EACH, **settings):
 
 @pytest.mark.parametrize("layout", [disk_engines.ONE_EACH, {"dc1": {"a": "o"}, "dc2": {"a": "o"}}], ids=["3", "2x1"])
 def test_writes_that_a_killed_store_had_not_answered_are_there_once(layout):
-    with racks("lmdb", layout=layout, peer_silence_ms=5000) as (cluster, _):  # a silent one is sent nothing
+    with racks("lmdb", layout=layout, peer_silence_ms=5000) as (cluster, _):  # an unresponsive one is sent nothing
         first, *_, victim = cluster.nodes
         cluster.wait_leading()
         assert first.call("INCR", "before") == 1
@@ -59,7 +59,7 @@ def test_a_store_that_is_killed_under_load_loses_nothing_and_needs_no_filling():
         assert is_good, line
 
 
-def test_racks_with_different_engines_serve_alike_are_mended_and_fill_each_other():
+def test_racks_with_different_engines_serve_alike_are_repaired_and_fill_each_other():
     findings = Findings()
     with racks("lmdb", "valkey", "rocksdb") as (cluster, engines):
         on_disk, in_memory, _ = cluster.nodes

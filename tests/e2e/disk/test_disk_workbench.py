@@ -267,7 +267,7 @@ def test_no_key_expires_in_the_middle_of_a_transaction(store):
         assert many(client, [(b"MULTI",), *commands, (b"EXEC",)])[-1] == [1, 1, None, 1]
 
 
-def test_a_command_that_the_workbench_lacks_fails_alone(store):
+def test_a_command_that_the_workbench_is_missing_fails_alone(store):
     commands = [(b"RPUSH", b"list", b"a"), (b"XDELEX", b"none", b"IDS", b"1", b"1-1"), (b"BLPOP", b"list", b"0")]
     commands += [(b"HPERSIST", b"none", b"FIELDS", b"1", b"a"), (b"BLPOP", b"list", b"0")]
     with store.connect() as client:

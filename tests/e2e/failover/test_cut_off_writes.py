@@ -40,7 +40,7 @@ def is_everywhere(cluster: Cluster, **values: str) -> bool:
 
 
 def test_writes_of_both_sides_of_a_cut_are_kept_without_any_log(cuts: Cuts) -> None:
-    """Every lane is DIRTY afterwards, so all nodes compare at once."""
+    """Every queue is DIRTY afterwards, so all nodes compare at once."""
     with running_cluster(LAYOUT, hint_log_bytes_max=0) as cluster:
         here, victim = cluster.nodes[0], cluster.nodes[2]
         written(here, "old", "1")
@@ -54,7 +54,7 @@ def test_writes_of_both_sides_of_a_cut_are_kept_without_any_log(cuts: Cuts) -> N
 
 
 def test_keys_that_only_a_restarted_node_has_are_kept(cuts: Cuts) -> None:
-    """Its stamps are gone; its lanes still say that the others lack something."""
+    """Its timestamps are gone; its queues still say that the others are missing something."""
     with running_cluster(LAYOUT, hint_log_bytes_max=0, datastore_persistence="aof_everysec") as cluster:
         here, victim = cluster.nodes[0], cluster.nodes[2]
         cuts.cut(both_ways([victim], [node for node in cluster.nodes if node is not victim]))

@@ -1,4 +1,4 @@
-"""A machine fails, and its datastore lacks what had not reached the disk: nobody has kept that for it."""
+"""A machine fails, and its datastore is missing what had not reached the disk: nobody has kept that for it."""
 
 import signal
 from pathlib import Path
@@ -16,7 +16,7 @@ def is_whole(node: Node) -> bool:
         return all(store.call("GET", f"counter:{number}") == b"%d" % TIMES for number in range(COUNTERS))
 
 
-def test_what_it_lacks_is_found_and_mended() -> None:
+def test_what_it_is_missing_is_found_and_repaired() -> None:
     layout = {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}
     with running_cluster(layout, datastore_persistence="aof_everysec") as cluster:
         failed = cluster.nodes[-1]

@@ -1,4 +1,4 @@
-"""The lead, then a node, breaks under pipelines of writes of all kinds; all replicas hold what was acknowledged.
+"""The leader, then a node, breaks under pipelines of writes of all kinds; all replicas hold what was acknowledged.
 
 `tests.accept.faults.full_load` has more faults, layouts and clients, and says how long it takes.
 """

@@ -1,4 +1,4 @@
-"""A node is killed with acknowledged writes that another datacenter lacks. They arrive after its restart."""
+"""A node is killed with acknowledged writes that another datacenter is missing. They arrive after its restart."""
 
 import signal
 

@@ -1,11 +1,11 @@
-"""A lead that is killed while its datastore runs a script never learns which keys that has written."""
+"""A leader that is killed while its datastore runs a script never learns which keys that has written."""
 
 import os
 import signal
 
 import pytest
 
-from tests.kit.cluster import lead_first, running_cluster
+from tests.kit.cluster import primary_first, running_cluster
 from tests.kit.freezing import freeze
 from tests.kit.nodes import wait_for
 
@@ -16,9 +16,9 @@ LAYOUTS = {"racks": {"dc1": {"r1": "o", "r2": "o", "r3": "o"}}, "datacenters": {
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_replicas_end_equal_in_keys_that_it_has_not_declared(layout):
     with running_cluster(LAYOUTS[layout], peer_silence_ms=5000) as cluster:
-        lead = lead_first(cluster.nodes)[0] if layout == "racks" else cluster.nodes[0]
-        worker = lead.pid_of("io[0]")
-        with lead.connect(30) as client, lead.store() as store:
+        leader = primary_first(cluster.nodes)[0] if layout == "racks" else cluster.nodes[0]
+        worker = leader.pid_of("io[0]")
+        with leader.connect(30) as client, leader.store() as store:
             assert client.call("EVAL", SCRIPT, 1, "declared", "answered") is None
             cluster.wait_equal(timeout_s=60)
             cluster.wait_quiet()  # or the pause may hold a merge of the other datacenter's entry, and not the script

@@ -42,7 +42,7 @@ def refusing(nodes: list[Node], how: str) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("how", REFUSALS)
-def test_others_stand_in_for_it(cluster: Cluster, how: str) -> None:
+def test_others_take_over_for_it(cluster: Cluster, how: str) -> None:
     clients = [node.connect() for node in cluster.nodes]
     victim = leader_first(cluster)[how == "OOM"]  # a full leader stays one, and refuses writes as Redis does
     with refusing([victim], how):
@@ -81,11 +81,11 @@ def test_who_leads_gives_that_up_though_it_has_lost_sight_of_others_before(clust
 
 @pytest.mark.parametrize("command", ["SET", "MSET"])
 def test_a_refused_overwrite_counts_though_a_newer_write_comes_before_it(cluster: Cluster, command: str) -> None:
-    lead, full, _ = leader_first(cluster)
+    leader, full, _ = leader_first(cluster)
     keys = [f"{command}:{number}".encode() for number in range(KEYS)]
     pairs = [(key, b"10") for key in keys]
     writes = [(b"SET", *pair) for pair in pairs] * 2 if command == "SET" else [(b"MSET", *itertools.chain(*pairs))]
-    client = lead.connect()
+    client = leader.connect()
     many(client, [(b"INCR", key) for key in keys])
     with refusing([full], "OOM"):
         assert set(many(client, writes)) == {b"OK"}

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from tests.e2e.log.stage import at_level, fault
-from tests.kit.cluster import lead_first, many
+from tests.kit.cluster import many, primary_first
 from tests.kit.faults import running_stage
 
 LAYOUT = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}
@@ -35,7 +35,7 @@ def stage():
 
 @pytest.mark.parametrize("call", CALLS)
 def test_a_script_flushes_a_new_key_in_another_outbox(stage, call):
-    leader, follower = lead_first(stage.cluster.nodes[:2])
+    leader, follower = primary_first(stage.cluster.nodes[:2])
     with at_level(follower, "DC_ONE") as setter, at_level(leader, "DC_ONE") as client, ThreadPoolExecutor() as pool:
         with fault(stage, "partition", follower):
             assert setter.call("SET", "new", 10) == b"OK"
@@ -49,7 +49,7 @@ def test_a_wait_that_times_out_says_so_and_executes_nothing():
         if not own.cuts.is_usable:
             pytest.skip("nftables cannot be used")
         own.cluster.wait_leading()
-        leader, follower = lead_first(own.cluster.nodes[:2])
+        leader, follower = primary_first(own.cluster.nodes[:2])
         assert leader.call("INCR", "kept") == 1
 
         def last_reply(commands):

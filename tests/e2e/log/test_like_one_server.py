@@ -78,7 +78,7 @@ def test_getex_with_persist_changes_only_a_key_with_a_deadline(cluster, key, rep
 
 
 @pytest.mark.parametrize(("member", "reply"), [("a", [1]), ("b", None)])
-def test_a_move_changes_only_a_set_that_lacks_the_member(cluster, member, reply):
+def test_a_move_changes_only_a_set_that_is_missing_the_member(cluster, member, reply):
     with cluster.nodes[1].connect(30) as client:
         many(client, [("SADD", "from", "a", "b"), ("SADD", "to", "a"), ("WATCH", "to")])
         assert many(client, [("SMOVE", "from", "to", member), ("MULTI",), ("INCR", "k"), ("EXEC",)])[-1] == reply

@@ -85,7 +85,7 @@ def test_both_sides_of_a_partition_are_merged_and_the_lag_is_shown(cluster):
     assert 'log_conflicts_total{kind="pop",outcome="popped twice"} 1' in rest(owner, "/metrics")
 
 
-def test_the_other_datacenter_stands_in_for_a_node_and_fills_it_when_it_returns_empty(cluster):
+def test_the_other_datacenter_takes_over_for_a_node_and_fills_it_when_it_returns_empty(cluster):
     asked, absent = cluster.nodes[-2:]
     key = cluster.key_of(absent, "absent")
     assert asked.call("INCR", key) == 1
@@ -130,7 +130,7 @@ def test_the_command_moves_a_home(cluster):
     assert increment(remote) == 6
 
 
-def test_a_repair_brings_a_key_that_one_datacenter_lacks(cluster):
+def test_a_repair_brings_a_key_that_one_datacenter_is_missing(cluster):
     near, remote = cluster.nodes[0], cluster.owners(b"damaged", "dc2")[0]
     near.call("HSET", "damaged", "f", "v")
     wait_for(lambda: remote.call("EXISTS", "damaged"), 10, "the key")

@@ -114,7 +114,7 @@ def test_the_keys_of_an_entry_follow_a_swap_of_databases(cluster, calls):
 
 
 def test_a_dirty_key_follows_a_swap_of_databases(cluster):
-    """The follower lacks the key as if it had expired there, and applies the swap before it has reloaded it."""
+    """The follower is missing the key as if it had expired there, and applies the swap before it has reloaded it."""
     in_memory(cluster)
     leader, follower, _ = leader_first(cluster)
     with at_level(leader, "DC_QUORUM") as client:

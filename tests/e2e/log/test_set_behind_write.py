@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.e2e.log.stage import at_level, fault
-from tests.kit.cluster import LAYOUTS, lead_first
+from tests.kit.cluster import LAYOUTS, primary_first
 from tests.kit.faults import running_stage
 
 CONF = {"replication": "log", "peer_silence_ms": 20_000, "timeout": 25_000, "io_workers": 2}
@@ -16,7 +16,7 @@ def test_a_set_keeps_its_place_in_a_pipeline():
         if not stage.cuts.is_usable:
             pytest.skip("nftables cannot be used")
         stage.cluster.wait_leading()
-        leader, follower, _ = lead_first(stage.cluster.nodes)
+        leader, follower, _ = primary_first(stage.cluster.nodes)
         clients = {f"k{at}": stack.enter_context(at_level(follower, "DC_ONE")) for at in range(8)}
         with fault(stage, "partition", follower):
             for name in ("INCRBY", "SET"):

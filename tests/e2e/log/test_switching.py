@@ -15,7 +15,7 @@ from dynomite_mp.protocol.dnode.header import (
     EXTENSION_LEADER,
     EXTENSION_ORIGIN,
     EXTENSION_RESENT,
-    EXTENSION_STAMP,
+    EXTENSION_TIMESTAMP,
 )
 from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
@@ -151,11 +151,18 @@ def test_a_cluster_switches_to_the_log_while_clients_write(nodes):
 def test_the_primary_leads_for_an_earlier_release_that_has_no_replica_of_the_key(nodes):
     cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **PATIENT))
     cluster.start()
-    written = {"fields": EXTENSION_STAMP | EXTENSION_ORIGIN, "origin_node": 99, "origin_boot": 1, "conflict_class": 3}
+    written = {
+        "fields": EXTENSION_TIMESTAMP | EXTENSION_ORIGIN,
+        "origin_node": 99,
+        "origin_boot": 1,
+        "conflict_class": 3,
+    }
 
     def ask(node, key, sequence, flags):
-        stamp = time.time_ns() // 1_000_000 << 16
-        data = pack_extension(ExtensionFields(clock=stamp, stamp=stamp, flags=flags, sequence=sequence, **written))
+        timestamp = time.time_ns() // 1_000_000 << 16
+        data = pack_extension(
+            ExtensionFields(clock=timestamp, timestamp=timestamp, flags=flags, sequence=sequence, **written)
+        )
         with socket.create_connection((node.host, PEER_PORT), 30) as sock:
             sock.sendall(encode_frame(1, DNODE_REQ, hiredis.pack_command(("RPUSH", key, "a")), version=2, data=data))
             framer = DnodeFramer()

@@ -75,8 +75,8 @@ def test_the_binary_protocol_is_answered_as_by_memcached(alone, cluster):
     assert memcached_commands.run_binary(alone, 1500, 1) == []
     assert memcached_commands.run_binary(cluster, 1500, 2) == []
     with Packets(alone.nodes[0].host) as client:
-        *figures, last = client.ask(Packet(STAT))
-        assert {one.key: one.value for one in figures}[b"dynomite_rack"] == b"r1" and last == Packet(STAT)
+        *statistics, last = client.ask(Packet(STAT))
+        assert {one.key: one.value for one in statistics}[b"dynomite_rack"] == b"r1" and last == Packet(STAT)
         too_large, absent = client.ask(Packet(SET, b"k", bytes(8), bytes(2 << 20)), Packet(GET, b"k"))
         assert (too_large.status, absent.status) == (3, 1)
 
@@ -119,7 +119,7 @@ def test_gets_of_many_clients_that_wait_together_are_each_answered_their_own(alo
         wait_for(lambda: {first.set(key, b"") for key in KEYS[::2]} == {b"STORED\r\n"}, 30)
 
 
-def test_a_node_that_waits_for_the_gets_of_a_crowd_hears_others_when_memcached_stands_still():
+def test_a_node_that_waits_for_the_gets_of_a_crowd_hears_others_when_memcached_stalls():
     with running_cluster({"dc1": {"r1": "o"}}, data_store="memcache") as made, contextlib.ExitStack() as stack:
         node = made.nodes[0]  # of one io worker: several do not wait so
         bystander, *crowd = (stack.enter_context(Text(node.host)) for _ in range(25))
@@ -127,12 +127,12 @@ def test_a_node_that_waits_for_the_gets_of_a_crowd_hears_others_when_memcached_s
         asked = {client: b"get " + b" ".join(KEYS[place : place + 16]) for place, client in enumerate(crowd)}
         wanted, store = [bystander.call(line) for line in asked.values()], node.pid_of("datastore")
         for turn in range(300):
-            if stands_still := turn % 30 == 29:
+            if is_stalled := turn % 30 == 29:
                 freeze(store)
             try:
                 for client, line in asked.items():
                     client.sock.sendall(line + b"\r\n")
-                assert not stands_still or bystander.call(b"mn") == b"MN\r\n"
+                assert not is_stalled or bystander.call(b"mn") == b"MN\r\n"
             finally:
                 os.kill(store, signal.SIGCONT)
             assert [client.reply() for client in crowd] == wanted
@@ -177,13 +177,13 @@ def test_fan_out_answers_as_memcached_does_and_reaches_every_rack():
 
 
 def test_an_empty_memcached_is_filled_and_an_eviction_deletes_nothing(cluster):
-    first, _, whole, far = cluster.nodes
+    first, _, whole, remote = cluster.nodes
     items = dict.fromkeys(KEYS, b"5")
     with Text(first.host) as client:
         assert {client.set(key, b"4", 9, 9000) for key in KEYS} == {b"STORED\r\n"}
         assert {client.call(b"incr %b 1" % key) for key in KEYS} == {b"5\r\n"}
         assert client.call(b"ms AAo= 1 b\r\nx") == b"HD\r\n"
-    wait_for(lambda: held(far) == held(whole) == items, 30)
+    wait_for(lambda: held(remote) == held(whole) == items, 30)
     os.kill(before := whole.pid_of("datastore"), signal.SIGKILL)
     wait_for(lambda: whole.pid_of("datastore") != before and held(whole) == items and is_normal(whole), 60)
     with store_of(whole) as store:
@@ -191,17 +191,17 @@ def test_an_empty_memcached_is_filled_and_an_eviction_deletes_nothing(cluster):
         assert flags == b"f9" and 8900 < int(left[1:]) < 9010 and store.call(b"mg AAo= b v") == b"VA 1\r\nx\r\n"
         assert store.call(b"delete item:1") == b"DELETED\r\n" and store.set(b"item:2", b"other") == b"STORED\r\n"
     assert first.command("repair", "--conf", str(whole.conf_path), timeout_s=60).returncode == 0
-    assert held(far) == held(first) | held(cluster.nodes[1]) == held(whole) | {b"item:1": b"5"}
+    assert held(remote) == held(first) | held(cluster.nodes[1]) == held(whole) | {b"item:1": b"5"}
 
 
-def test_flush_all_reaches_a_node_that_stood_still(cluster):
-    first, _, whole, far = cluster.nodes
+def test_flush_all_reaches_a_node_that_stalled(cluster):
+    first, _, whole, remote = cluster.nodes
     with Text(first.host) as client:
         assert {client.set(key, b"old") for key in KEYS} == {b"STORED\r\n"}
-        wait_for(lambda: held(far) == dict.fromkeys(KEYS, b"old"), 30)
-        signal_all(processes := far.processes(), signal.SIGSTOP)
+        wait_for(lambda: held(remote) == dict.fromkeys(KEYS, b"old"), 30)
+        signal_all(processes := remote.processes(), signal.SIGSTOP)
         try:
             assert client.call(b"flush_all") == b"OK\r\n" and client.get(KEYS) == {}
         finally:
             signal_all(processes, signal.SIGCONT)
-    wait_for(lambda: not (held(far) or held(whole)), 30)
+    wait_for(lambda: not (held(remote) or held(whole)), 30)

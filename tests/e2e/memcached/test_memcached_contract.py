@@ -142,7 +142,7 @@ def test_a_write_that_finds_no_item_deletes_it_in_the_other_datacenter(cluster, 
 
 
 @pytest.mark.parametrize("text", [b"touch K 900", b"gat 900 K", b"mg K T900"])
-def test_a_datacenter_that_lacks_an_item_gets_it_with_its_new_deadline(cluster, text):
+def test_a_datacenter_that_is_missing_an_item_gets_it_with_its_new_deadline(cluster, text):
     key = b"extended_by_" + text.split()[0]
     with Text(cluster.nodes[0].host) as client:
         store_everywhere(cluster, client, key)

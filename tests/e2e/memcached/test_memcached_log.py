@@ -121,8 +121,8 @@ def test_two_datacenters_add_their_increments_and_end_equal_over_encrypted_links
     conf = {"secure_server_option": "all", "pem_key_file": make_key(tmp_path), "peer_silence_ms": 3000}
     layout, keys = {"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}, [b"count", b"evicted", b"raced"]
     with running_cluster(layout, data_store="memcache", replication="log", **conf) as made:
-        near, far = made.nodes[0], made.nodes[-1]
-        with Text(near.host) as first, Text(far.host) as second, store_of(far) as store:
+        near, remote = made.nodes[0], made.nodes[-1]
+        with Text(near.host) as first, Text(remote.host) as second, store_of(remote) as store:
             assert {first.set(key, b"0") for key in keys} == {b"STORED\r\n"}
             wait_held(made, dict.fromkeys(keys, b"0"), keys)
             assert store.call(b"delete evicted") == b"DELETED\r\n" and first.call(b"incr evicted 7") == b"7\r\n"

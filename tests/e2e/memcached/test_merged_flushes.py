@@ -248,10 +248,10 @@ def test_the_next_leader_finishes_a_delayed_flush_that_has_missed_a_shard():
         cluster.wait_leading()
         leader, owners = cluster.leader_of(KEY), cluster.owners(KEY)
         others = [node for node in cluster.nodes if node not in owners]
-        near, far = cluster.key_of(leader), cluster.key_of(others[0])
+        near, remote = cluster.key_of(leader), cluster.key_of(others[0])
         with Text(leader.host) as client:
             add(client, near)
-            add(client, far)
+            add(client, remote)
             set_links("down", owners, others)
             assert client.call(b"flush_all 1") == b"OK\r\n"
             wait_held(owners, {}, near)
@@ -259,7 +259,7 @@ def test_the_next_leader_finishes_a_delayed_flush_that_has_missed_a_shard():
         leader.kill()
         leader.start()
         set_links("up", owners, others)
-        wait_held(others, {}, far)
+        wait_held(others, {}, remote)
         wait_for(lambda: not any(map(has_delayed_flush, owners)), 30, "the end of the flush")
         wait_held(owners, {near: b"1"})
 

@@ -96,7 +96,7 @@ def test_after_the_loss_of_a_process_the_others_go_on_and_it_comes_back(nodes: N
     assert restarts(node) == 2
 
 
-def test_reads_go_on_while_an_io_worker_stands_still(nodes: Nodes) -> None:
+def test_reads_go_on_while_an_io_worker_stalls(nodes: Nodes) -> None:
     node = nodes.start(io_workers=2, timeout=10_000)
     keys = [f"k{i}" for i in range(6)]  # on every shard
     clients = [node.connect(timeout_s=5) for _ in range(16)]  # at either, by chance

@@ -100,4 +100,4 @@ def test_a_node_that_returns_elsewhere_gets_what_was_kept_for_its_place(nodes: N
         assert [client.call("GET", f"moved:{number}") for number in range(100)] == [b"new"] * 100
     with back.store() as store:
         wait_for(lambda: [store.call("GET", f"moved:{number}") for number in range(100)] == [b"new"] * 100)
-    wait_for(lambda: not [row for node in stay for row in node.status()["hints"] if row["records"]], 10, "empty lanes")
+    wait_for(lambda: not [row for node in stay for row in node.status()["hints"] if row["records"]], 10, "empty queues")

@@ -149,7 +149,7 @@ def test_a_restarted_worker_hears_what_was_set_and_gets_the_topology(running):
     wait_for(lambda: running.call("SETTING", "log_level") == b"7", 5)
 
 
-def test_a_crash_loop_ends_with_a_closed_door_and_reload_opens_it(nodes):
+def test_a_crash_loop_ends_with_a_closed_listener_and_reload_opens_it(nodes):
     node = nodes.start(program=MINIMAL_NODE)
     for boot in range(1, 5):
         wait_for(lambda expected=boot: node.call("BOOT") == expected, 5)

@@ -1,4 +1,4 @@
-"""The admin port of a running node: figures that move under load, health that follows the processes, verbs that act."""
+"""The admin port of a running node: metrics that move under load, health that follows the processes, verbs that act."""
 
 import json
 import os
@@ -129,7 +129,7 @@ def test_ready_follows_the_datastore(node: Node) -> None:
     assert metrics(node)["process_restarts_total"] == 1
 
 
-def test_a_killed_admin_comes_back_with_all_figures_and_settings(node: Node) -> None:
+def test_a_killed_admin_comes_back_with_all_metrics_and_settings(node: Node) -> None:
     load(node)
     assert ask(node, "/set_timeout_factor/3") == (200, "OK\r\n")
     assert ask(node, "/get_timeout_factor")[1] == "Timeout factor: 3\n"

@@ -122,7 +122,7 @@ def test_a_threshold_of_0_logs_what_clients_send_without_their_secrets(cluster):
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_figures_of_a_database_s_commands_are_counted_and_reset_through_any_node(cluster, protocol):
+def test_metrics_of_a_database_s_commands_are_counted_and_reset_through_any_node(cluster, protocol):
     for node in cluster.nodes:
         with node.connect() as client:
             client.call("HELLO", protocol)

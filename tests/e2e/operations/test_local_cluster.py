@@ -176,9 +176,9 @@ def test_the_life_of_a_cluster_on_the_command_line(tmp_path):
             assert node["state"] == "running" and node["listen"] in up.stdout and node["stats_url"] in up.stdout
             assert {row["state"] for row in node["status"]["processes"]} == {"running"}
 
-        with Resp(found["a-rack1-1"]["listen"].split(":")[0]) as near, Resp(node["listen"].split(":")[0]) as far:
+        with Resp(found["a-rack1-1"]["listen"].split(":")[0]) as near, Resp(node["listen"].split(":")[0]) as remote:
             assert near.call("SET", "f({})", 1) == b"OK" and b'"{}"' in near.call("DYNO", "TOPOLOGY")
-            wait_for(lambda: far.call("GET", "f({})"), 30, "a key with an empty tag to be replicated")
+            wait_for(lambda: remote.call("GET", "f({})"), 30, "a key with an empty tag to be replicated")
 
         assert cluster_command(directory, "kill", "a-rack1-1").returncode == ExitCode.OK
         assert cluster_command(directory, "stop", "b-rack1-1").returncode == ExitCode.OK
@@ -208,11 +208,11 @@ def test_up_puts_a_distance_between_datacenters_and_gives_database_1_a_home(tmp_
         assert up.returncode == ExitCode.OK, up.stderr
         made = LocalCluster.open(directory)
         assert made.config["debug_dc_delay_ms"] == "200"
-        with Resp(made.nodes[0].host, timeout_s=30) as near, Resp(made.nodes[1].host, timeout_s=30) as far:
+        with Resp(made.nodes[0].host, timeout_s=30) as near, Resp(made.nodes[1].host, timeout_s=30) as remote:
             wait_for(lambda: near.call("SET", "k", 1) == b"OK", 30, "a first write")
-            wait_for(lambda: far.call("GET", "k") == b"1", 30, "the key to be replicated")
-            assert (near.call("SELECT", 1), far.call("SELECT", 1)) == (b"OK", b"OK")
-            assert (near.call("SET", "lock", 1, "NX"), far.call("SET", "lock", 2, "NX")) == (b"OK", None)
+            wait_for(lambda: remote.call("GET", "k") == b"1", 30, "the key to be replicated")
+            assert (near.call("SELECT", 1), remote.call("SELECT", 1)) == (b"OK", b"OK")
+            assert (near.call("SET", "lock", 1, "NX"), remote.call("SET", "lock", 2, "NX")) == (b"OK", None)
     finally:
         cluster_command(directory, "down", "--purge")
 

@@ -224,7 +224,7 @@ def test_writes_only_keeps_writes_for_later_and_reads_go_elsewhere(stage: Stage)
     wait_for(lambda: stored(stage.east, key) == b"new", what="the write that was kept")
 
 
-def test_the_other_datacenter_stands_in_for_a_node_without_another_rack(stage: Stage) -> None:
+def test_the_other_datacenter_takes_over_for_a_node_without_another_rack(stage: Stage) -> None:
     tell(stage.far, "/state/standby")
     assert stage.far.call("SET", "stand-in", "v") == b"OK"
     assert stage.far.call("GET", "stand-in") == b"v"

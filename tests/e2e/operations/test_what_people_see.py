@@ -30,7 +30,7 @@ def test_idle_nodes_without_gossip_know_of_each_other():
         wait_seen("DOWN", False)
 
 
-def test_a_wrong_port_a_lack_of_descriptors_and_a_clean_stop(node):
+def test_a_wrong_port_a_shortage_of_descriptors_and_a_clean_stop(node):
     for data in (b"*1\r\n$4\r\nPING\r\n", b"PING\r\n", b"GET / HTTP/1.1\r\n\r\n"):
         with Resp(node.host, PEER_PORT) as client:
             client.send_raw(data)

@@ -105,7 +105,7 @@ def test_a_replica_that_was_away_has_the_same_expiries(cluster: Cluster) -> None
         "getex": ("GETEX", "getex", "PX", 100_000),
         "kept": ("SET", "kept", 2, "KEEPTTL"),
     }
-    wait_for(lambda: all(is_normal(node) for node in cluster.nodes), 20, "nodes that lack nothing")
+    wait_for(lambda: all(is_normal(node) for node in cluster.nodes), 20, "nodes that are missing nothing")
     with first.connect(timeout_s=20.0) as client:
         for name in commands:
             client.call("SET", name, 1, "EX", 1000)

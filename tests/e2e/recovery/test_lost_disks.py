@@ -111,7 +111,7 @@ def test_a_node_heals_a_file_that_a_power_failure_has_zeroed(stage, name):
 
 
 @pytest.mark.parametrize("logs_are_cut", [False, True], ids=["the leader has its log", "no log has them"])
-def test_replicas_that_lack_five_writes_after_a_power_failure_keep_their_keys_and_catch_up(stage, logs_are_cut):
+def test_replicas_that_are_missing_five_writes_after_a_power_failure_keep_their_keys_and_catch_up(stage, logs_are_cut):
     leader, *others = nodes = leader_first(stage.cluster)
     cut = [path for node in others for path in damage.append_only_files(node)]
     cut += [path for node in (nodes if logs_are_cut else others) for path in damage.log_files(node, "entries-*")]

@@ -1,4 +1,4 @@
-"""Replicas damaged behind the nodes' back: the comparison finds and mends every such key."""
+"""Replicas damaged behind the nodes' back: the comparison finds and repairs every such key."""
 
 import json
 
@@ -57,7 +57,7 @@ def compared(node: Node) -> dict[str, object]:
     return dict(row)
 
 
-def test_comparison_finds_and_mends_what_was_damaged() -> None:
+def test_comparison_finds_and_repairs_what_was_damaged() -> None:
     with running_cluster({"dc1": {"r1": "o", "r2": "o", "r3": "o"}}) as cluster:
         with cluster.nodes[0].connect() as client:
             filled(client)

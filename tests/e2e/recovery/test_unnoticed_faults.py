@@ -295,7 +295,7 @@ def test_a_shortened_append_only_file_is_noticed_although_its_server_dies_before
 
 
 @pytest.mark.parametrize("lost", ["middle", "start", "start after a rewrite"])
-def test_an_append_only_file_that_lacks_whole_transactions_is_noticed_without_a_sample(lost):
+def test_an_append_only_file_that_is_missing_whole_transactions_is_noticed_without_a_sample(lost):
     with log_stage(datastore_persistence="aof_everysec", **PATIENT) as stage:
         leader, victim, _ = leader_first(stage.cluster)
         if "rewrite" in lost:

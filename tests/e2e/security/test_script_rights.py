@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kit.cluster import lead_first, many, running_cluster
+from tests.kit.cluster import many, primary_first, running_cluster
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp, wait_for
 
@@ -20,8 +20,8 @@ def cluster(request):
 
 @pytest.fixture
 def app(cluster):
-    """Not at the lead, where there is another node."""
-    node = cluster.nodes[0] if len(cluster.nodes) == 1 else lead_first(cluster.nodes)[-1]
+    """Not at the leader, where there is another node."""
+    node = cluster.nodes[0] if len(cluster.nodes) == 1 else primary_first(cluster.nodes)[-1]
     with node.connect(30) as client:
         replies = many(client, [("FLUSHALL",), ("ACL", "SETUSER", "app", "reset", *RULES), ("AUTH", "app", "app")])
         assert replies == [b"OK"] * 3

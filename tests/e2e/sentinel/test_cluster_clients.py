@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from dynomite_mp.client.hosts import Host, described
-from tests.kit.cluster import LAYOUTS, lead_first, rest, running_cluster
+from tests.kit.cluster import LAYOUTS, primary_first, rest, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.sentinel import passes
@@ -90,7 +90,7 @@ def is_closed(connection, *words):
 def test_a_restarted_node_closes_a_client_that_has_not_asked_again_and_its_pub_sub(stage, block, all_restart):
     if not stage.allows("partition"):
         pytest.skip("a partition needs root and nftables")
-    *others, victim = lead_first(stage.cluster.nodes)
+    *others, victim = primary_first(stage.cluster.nodes)
     host = block.take()
     with Resp(others[0].host, CLIENT_PORT, 60, host) as asking:
         asking.call("CLUSTER", "SLOTS")
@@ -137,7 +137,7 @@ def test_every_node_names_the_advertised_addresses():
 
 
 def test_a_client_leaves_a_node_in_standby(stage):
-    node = lead_first(stage.cluster.nodes)[-1]
+    node = primary_first(stage.cluster.nodes)[-1]
     with client_of(node) as client:
         rest(node, "/state/standby")
         try:
@@ -148,7 +148,7 @@ def test_a_client_leaves_a_node_in_standby(stage):
 
 
 def test_a_node_that_is_behind_is_no_primary_and_lists_no_keys(stage):
-    leader, _, node = lead_first(stage.cluster.nodes)
+    leader, _, node = primary_first(stage.cluster.nodes)
     with node.store() as store:
         store.call("CONFIG", "SET", "min-replicas-to-write", 1)  # it still answers reads
         try:
@@ -163,7 +163,7 @@ def test_a_node_that_is_behind_is_no_primary_and_lists_no_keys(stage):
 
 
 def test_a_node_that_starts_empty_never_counts_too_few_keys(stage):
-    leader, _, node = lead_first(stage.cluster.nodes)
+    leader, _, node = primary_first(stage.cluster.nodes)
     assert leader.call("MSET", *(f"{{a}}{number}" for number in range(2000))) == b"OK"
     count = leader.call("DBSIZE")
     node.stop()
@@ -177,7 +177,7 @@ def test_a_node_that_starts_empty_never_counts_too_few_keys(stage):
 
 
 def test_a_node_whose_datastore_hangs_is_no_primary(stage):
-    leader, _, node = lead_first(stage.cluster.nodes)
+    leader, _, node = primary_first(stage.cluster.nodes)
     pid = stage.pid_of(node, "datastore")
     os.kill(pid, signal.SIGSTOP)
     try:

@@ -198,7 +198,7 @@ def is_refused_at_start(node):
     return all(one.returncode == 3 and "could undo the other racks' writes" in one.stderr for one in results)
 
 
-def test_a_replica_whose_seeds_lack_the_other_racks_serves_no_keys_until_they_stop(nodes):
+def test_a_replica_whose_seeds_are_missing_the_other_racks_serves_no_keys_until_they_stop(nodes):
     *others, alone = started(nodes, {"dc1": {"r1": 1, "r2": 1, "r3": 1}}, datastore_persistence="aof_everysec")
     values = fill(alone, 20)
     wait_for(lambda: all((node.directory / "data" / "cluster-map.json").exists() for node in others), 30)

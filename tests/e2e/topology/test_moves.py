@@ -183,7 +183,7 @@ def test_a_removed_node_is_added_again_over_tls(nodes):
     assert read(third, list(values)) == dict(list(values.items())[100:])
 
 
-def test_a_datastore_that_lacks_a_database_with_keys_is_not_added(nodes):
+def test_a_datastore_that_is_missing_a_database_with_keys_is_not_added(nodes):
     first, _ = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
     with first.connect(30) as client, BareStore(options=("--databases", "3")) as store:
         assert [client.call("SELECT", 3), client.call("INCR", "k")] == [b"OK", 1]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dynomite_mp.datastore import managed
-from tests.kit.cluster import LAYOUTS, is_in_sync, lead_first
+from tests.kit.cluster import LAYOUTS, is_in_sync, primary_first
 from tests.kit.nodes import wait_for
 from tests.kit.releases import LAST, RELEASES, earlier_cluster, install_current
 from tests.kit.scenarios.rolling_upgrade import MEMCACHED_SETTINGS, SETTINGS, upgrade
@@ -31,7 +31,7 @@ def test_no_acknowledged_write_to_memcached_is_lost(release):
 
 def test_move_and_copy_reach_the_followers_and_watches_of_an_earlier_leader():
     with earlier_cluster(LAST, LAYOUTS["1x3"], **SETTINGS) as cluster:
-        node = lead_first(cluster.nodes)[1]
+        node = primary_first(cluster.nodes)[1]
         node.stop()
         install_current(node)
         node.start()

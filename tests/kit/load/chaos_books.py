@@ -123,7 +123,7 @@ def list_judged(key: bytes, entry: Entry, items: list[int]) -> Iterator[tuple[st
     if len(held) != len(items):
         yield "doubled", f"{key!r} holds {len(items) - len(held)} elements twice"
     if missing := entry.pushed - held:
-        yield "lost", f"{key!r} lacks {len(missing)} acknowledged elements, such as {min(missing)}"
+        yield "lost", f"{key!r} is missing {len(missing)} acknowledged elements, such as {min(missing)}"
     if foreign := held - entry.pushed - entry.unknown:
         yield "wrong", f"{key!r} has {len(foreign)} elements that nobody pushed"
 

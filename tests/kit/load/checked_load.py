@@ -97,7 +97,7 @@ class Connection(asyncio.Protocol):
         self.failed: str = ""
         self.writable = asyncio.Event()
         self.writable.set()
-        self.news = asyncio.Event()
+        self.changed = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -111,7 +111,7 @@ class Connection(asyncio.Protocol):
         except WrongReplyError as error:
             self.fail(str(error))
         if not self.checker.due:
-            self.news.set()
+            self.changed.set()
 
     def connection_lost(self, error: Exception | None) -> None:
         self.fail(f"connection lost ({error or 'closed by the other side'}), {len(self.checker.due)} replies due")
@@ -125,7 +125,7 @@ class Connection(asyncio.Protocol):
 
     def fail(self, why: str) -> None:
         self.failed = self.failed or why
-        self.news.set()
+        self.changed.set()
 
     async def write(self, data: bytes) -> None:
         assert self.transport is not None
@@ -142,8 +142,8 @@ class Connection(asyncio.Protocol):
 
     async def all_answered(self) -> None:
         while self.checker.due and not self.failed:
-            self.news.clear()
-            await self.news.wait()
+            self.changed.clear()
+            await self.changed.wait()
 
 
 def _bulk(data: bytes) -> bytes:

@@ -31,7 +31,7 @@ WITH_BOOT = (
 
 
 def missing_for(engine: str) -> str:
-    """What this machine lacks for it."""
+    """What this machine is missing for it."""
     if engine != "valkey" and importlib.util.find_spec(ENGINES[engine].package) is None:
         return f'pip install "dynomite-mp[{engine}]"'
     return (

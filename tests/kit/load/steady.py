@@ -41,7 +41,7 @@ CATCH_UP_S = 1.0
 PAUSE_POLL_S = 0.005
 WATCH_S = 0.05
 CONNECT_TIMEOUT_S = 2.0
-STOOD_STILL_S = 1.0
+STALL_S = 1.0
 
 
 @dataclass(frozen=True)
@@ -305,7 +305,7 @@ class SteadyClient:
                 if self.plan.protocol == 3:
                     await link.ask(b"HELLO", b"3")
         except TimeoutError:
-            if time.monotonic() - began < CONNECT_TIMEOUT_S + STOOD_STILL_S:
+            if time.monotonic() - began < CONNECT_TIMEOUT_S + STALL_S:
                 raise
             return await self._connect()  # this process was paused; see SteadyLoad.watch
         self.link = link
@@ -361,7 +361,7 @@ class SteadyLoad:
 
     async def watch(self) -> None:
         """Time-outs of all clients together: a timer for each operation would cost as much as the operation. What this
-        process stood still itself, as everything does on a machine that is suspended, does not count."""
+        process stalled itself, as everything does on a machine that is suspended, does not count."""
         while True:
             began = time.monotonic()
             await asyncio.sleep(WATCH_S)
@@ -369,7 +369,7 @@ class SteadyLoad:
             late = now - began - WATCH_S
             for client in self.clients:
                 if client.link is not None:
-                    client.link.asked_at += late if late > STOOD_STILL_S else 0.0
+                    client.link.asked_at += late if late > STALL_S else 0.0
                     client.link.expire(now - self.plan.timeout_s)
 
     def start(self) -> SteadyLoad:
@@ -388,7 +388,7 @@ class SteadyLoad:
                 raise RuntimeError("the steady load did not pause")
             time.sleep(PAUSE_POLL_S)
             late = time.monotonic() - now - PAUSE_POLL_S
-            deadline += late if late > STOOD_STILL_S else 0.0
+            deadline += late if late > STALL_S else 0.0
 
     def resume(self) -> None:
         self.pausing = False

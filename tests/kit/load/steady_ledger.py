@@ -185,7 +185,7 @@ class Ledger:
         return wanted
 
     def final_problem(self, key: bytes, reply: Frame) -> str:
-        """What a reply to one of `reads` lacks."""
+        """What a reply to one of `reads` is missing."""
         entry = self.entries[key]
         if reply.kind == "-":
             return f"reading {key!r}: {reply.value!r}"
@@ -204,7 +204,7 @@ class Ledger:
             return f"{self.list!r} holds {len(items) - len(held)} elements twice"
         missing, foreign = entry.pushed - held, held - entry.pushed - entry.unknown
         if missing or foreign:
-            return f"{self.list!r} lacks {len(missing)} acknowledged elements and has {len(foreign)} that nobody pushed"
+            return f"{self.list!r} is missing {len(missing)} acknowledged elements and has {len(foreign)} foreign ones"
         return ""
 
 

@@ -1,4 +1,4 @@
-"""Checks what a node does with a datastore that may lack a feature."""
+"""Checks what a node does with a datastore that may be missing a feature."""
 
 from tests.kit.cluster import many
 

@@ -29,7 +29,7 @@ STEADY_S = LIMITS[Role.IO].steady_ms / 1000
 BEFORE_S = (0.5, 2.0)  # of load, at least and at most
 AFTER_S = 1.0
 CLOCK_OFFSET_MS_MOST = 450  # a node whose clock is a second off does not lead
-WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been mended meanwhile
+WHOLE_MOST = 1000  # keys; to read more takes so long that others would have been repaired meanwhile
 VALUE_OF = {b"count": (b"GET",), b"list": (b"LLEN",), b"zset": (b"ZSCORE", b"member")}
 
 

@@ -39,7 +39,7 @@ def write(node: Node, count: int, prefix: str = "key") -> list[str]:
 
 
 def hint_row(node: Node) -> dict[str, Any]:
-    """The other replica's lane, if it has records or is DIRTY. The node's own is DIRTY after a restart."""
+    """The other replica's queue, if it has records or is DIRTY. The node's own is DIRTY after a restart."""
     rows: list[dict[str, Any]] = [row for row in node.status()["hints"] if not row["name"].startswith(f"{node.host}:")]
     return next((row for row in rows if row["records"] or row["dirty"]), {})
 
@@ -47,7 +47,7 @@ def hint_row(node: Node) -> dict[str, Any]:
 def past_the_bound(findings: Findings, count: int) -> None:
     with stopped_replica(hint_log_bytes_max=65536) as (near, _):
         errors = write(near, count)
-        row = wait_for(lambda: hint_row(near).get("dirty") and hint_row(near), 15, "the lane to be DIRTY")
+        row = wait_for(lambda: hint_row(near).get("dirty") and hint_row(near), 15, "the queue to be DIRTY")
         text = near.command("status", "--conf", str(near.conf_path)).stdout
         findings.check(
             not errors and "hint_log_bytes_max" in row["dirty"] and "DIRTY" in text and row["size_bytes"] <= 65536,

@@ -24,8 +24,8 @@ WRONG_TYPE, NOT_A_NUMBER = b"-WRONGTYPE", b"-ERR value is not an integer"
 NO_QUORUM = b"-ERR Dynomite: Failed to achieve Quorum"
 UNREACHABLE = (b"-ERR Peer: ", b"-ERR Storage: ")
 TIMEOUT_MS = 1500
-SILENCE_MS = 1000  # a rack that stood still for less, as on a busy machine, answers all the same
-OVERTAKEN_MOST = 0.01  # of the answers; see mended_write
+SILENCE_MS = 1000  # a rack that stalled for less, as on a busy machine, answers all the same
+OVERTAKEN_MOST = 0.01  # of the answers; see repaired_write
 THREE_RACKS: Layout = {"dc1": {"r1": "oo", "r2": "oo", "r3": "oo"}}
 TWO_DATACENTERS: Layout = {"dc1": {"r1": "oo", "r2": "o", "r3": "o"}, "dc2": {"r1": "o", "r2": "oo"}}
 
@@ -79,7 +79,7 @@ def wanted_write(level: str, case: Case) -> set[bytes]:
     return {results[letter] for letter in good}  # of the first quorum of them
 
 
-def mended_write(case: Case) -> set[bytes]:
+def repaired_write(case: Case) -> set[bytes]:
     """What INCR may give besides, now and then: where one rack has applied it and another refused it, the key is put
     right at once, which can overtake the command on its way to a third."""
     return {b"%d" % (int(READ_VALUES[letter]) + 1) for letter in case.letters if letter in READ_VALUES}
@@ -159,8 +159,8 @@ def check_round(trial: Trial) -> tuple[int, list[str]]:
                     case = Case(trial.seen(text), mine)
                     allowed = wanted(level, case)
                     if not any(reply == one or (one[:1] == b"-" and reply.startswith(one)) for one in allowed):
-                        is_mended = command == b"INCR" and ERROR in text and reply in mended_write(case)
-                        (overtaken if is_mended else problems).append(
+                        is_repaired = command == b"INCR" and ERROR in text and reply in repaired_write(case)
+                        (overtaken if is_repaired else problems).append(
                             f"{command.decode()} at {level} by rack {mine} of {trial.seen(text)}: {reply!r}, "
                             f"wanted {sorted(allowed)}"
                         )
@@ -221,7 +221,7 @@ def silent_stores(racks: int, trial: Trial, count: int) -> tuple[str, list[str]]
 
 
 def all_answer(node: Node, racks: int) -> bool:
-    """Whether two reads of each key agree, which takes a quorum, and no rack is held for silent any longer, nor thinks
+    """Whether two reads of each key agree, which takes a quorum, and no rack still counts as unresponsive, nor thinks
     that it may have missed something."""
     if node.status()["node_state"] != "NORMAL":
         return False

@@ -37,7 +37,7 @@ def reads(history: History) -> Iterator[tuple[Op, list[Any], list[Any]]]:
 def of_set(history: History) -> Iterator[str]:
     for read, promised, possible in reads(history):
         if wrong := (set(promised) - set(read.value)) | (set(read.value) - set(possible)):
-            yield f"a set at {read.node} lacks or has made up {sorted(wrong)}"
+            yield f"a set at {read.node} is missing or has made up {sorted(wrong)}"
 
 
 def of_register(history: History) -> Iterator[str]:

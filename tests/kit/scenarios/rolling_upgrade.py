@@ -133,7 +133,7 @@ class Ledger:
             if not len(values) <= final <= len(values) + self.unknown[key]:
                 yield f"{key} is {final} after {len(values)} acknowledged and {self.unknown[key]} unknown increments"
         if wrong := [key for key, values in self.stored.items() if read(key) not in values]:
-            yield f"{len(wrong)} keys lack their last value, such as {wrong[0]}"
+            yield f"{len(wrong)} keys are missing their last value, such as {wrong[0]}"
         if len(set(listed)) < len(listed) or not set(self.appended) <= set(listed):
             yield f"list: {len(set(self.appended) - set(listed))} lost, {len(listed) - len(set(listed))} repeated"
 

@@ -181,8 +181,8 @@ def test_a_search_that_exceeds_its_budget_does_not_pass():
     assert violation.kind == linearizability.UNDECIDED
 
 
-def test_a_command_that_the_model_lacks_is_an_error():
-    with pytest.raises(ValueError, match="lacks its command"):
+def test_a_command_that_the_model_is_missing_is_an_error():
+    with pytest.raises(ValueError, match="is missing its command"):
         check(parse("a SET k x XX -> None"))
 
 

@@ -37,17 +37,17 @@ def received(source, target, count):
 
 def test_only_packets_between_datacenters_are_lost_and_counted(network):
     connect(network, Shape(round_trip_ms=2, jitter_ms=5, loss=0.3))
-    near, same, far = HOSTS
+    near, same, remote = HOSTS
     assert received(near, same, 100) == list(range(100))
     assert network.sent_bytes() == {"dc1": 0, "dc2": 0}
-    numbers = received(near, far, 100)
+    numbers = received(near, remote, 100)
     assert 50 < len(numbers) < 90 and numbers == sorted(numbers)
     assert network.sent_bytes()["dc1"] > 100 * 29
 
 
 def test_a_connection_takes_at_least_a_round_trip(network):
     connect(network, Shape(round_trip_ms=100))
-    near, _, far = HOSTS
+    near, _, remote = HOSTS
     began_s = time.monotonic()
-    with socket.create_server((far, 0)) as server, socket.create_connection(server.getsockname(), 10, (near, 0)):
+    with socket.create_server((remote, 0)) as server, socket.create_connection(server.getsockname(), 10, (near, 0)):
         assert time.monotonic() >= began_s + 0.1

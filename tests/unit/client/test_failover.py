@@ -51,14 +51,14 @@ def test_to_another_rack_and_back(played, connect):
 
 
 def test_dyno_3_reads_go_to_another_datacenter_and_writes_if_told(played, connect):
-    near, far = list(played.nodes), played.add_rack("there", "x")
+    near, remote = list(played.nodes), played.add_rack("there", "x")
     reader, writer, stayer = (connect(other_datacenters=word) for word in ("reads", "always", "never"))
     for client in (reader, writer, stayer):
         client.ping()
     for node in near:
         node.stop()
     assert writer.set("k", "v") and reader.get("k") == b"v"
-    assert played.asked() == [node for node in far if node in played.owners("k")]
+    assert played.asked() == [node for node in remote if node in played.owners("k")]
     for refused in (lambda: reader.set("k", "w"), lambda: stayer.get("k")):
         with pytest.raises(NoAvailableHostsError):
             refused()

@@ -163,7 +163,7 @@ def test_dyno_11_the_shadow_gets_the_dialled_keys_and_may_be_away(played, connec
         assert dual.counts["failed"] == 1
 
 
-def test_figures_are_exported(connect):
+def test_statistics_are_exported(connect):
     client, registry, reader = connect(), CollectorRegistry(), InMemoryMetricReader()
     registry.register(PrometheusCollector(client, "shop"))
     export_to_opentelemetry(client, meter_provider=MeterProvider([reader]))

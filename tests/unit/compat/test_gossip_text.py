@@ -1,4 +1,4 @@
-"""The gossip text of C nodes."""
+"""The gossip text of Netflix Dynomite nodes."""
 
 import pytest
 from hypothesis import given

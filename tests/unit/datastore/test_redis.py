@@ -1,4 +1,4 @@
-"""Every question of the dialect of Redis, put to a real datastore; and to one that lacks what Redis 7 brought."""
+"""Every question of the dialect of Redis, put to a real datastore; and to one that is missing what Redis 7 brought."""
 
 import contextlib
 import socket

@@ -150,7 +150,7 @@ def copy(replica, tmp_path):
 
 
 @pytest.mark.parametrize("forbidden", ["mset", "append", "strlen"])
-def test_a_page_has_no_optional_command_that_the_user_lacks(replica, copy, forbidden):
+def test_a_page_has_no_optional_command_that_the_user_is_missing(replica, copy, forbidden):
     replica.other.call("SET", "small", "v")
     replica.other.call("SETRANGE", "large", store.PIECE_BYTES, "v")
     replica.other.call("ACL", "SETUSER", "default", f"-{forbidden}")

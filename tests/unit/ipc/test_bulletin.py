@@ -162,3 +162,10 @@ def test_the_node_s_view_adds_up_the_connections_of_its_processes() -> None:
 def test_a_long_reason_is_shortened() -> None:
     assert bulletin.shortened("short") == "short"
     assert len(bulletin.shortened("x" * 100)) == bulletin.ERROR_CHARACTERS
+
+
+def test_the_mode_is_read_from_the_board_of_release_0_3_0() -> None:
+    board = msgpack.packb({"fanout": [["a peer is older"]]})
+    assert bulletin.decode(board).mode == bulletin.ModeRow("a peer is older", "fanout")
+    assert bulletin.decode(bulletin.encode(bulletin.decode(board))) == bulletin.decode(board)
+    assert Bulletin().mode == bulletin.ModeRow("", "none")

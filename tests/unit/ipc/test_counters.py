@@ -162,8 +162,8 @@ def test_ring_rows(fabric: Fabric) -> None:
     ring.count_drop()
     slab = Slab.open(fabric.name)
     row = next(r for r in slab.rings() if (r.producer_role, r.producer_index, r.consumer_role) == (4, 0, 2))
-    assert (row.depth_bytes, row.records) == (0, 0)  # as last published
-    fabric.publish_rings()
+    assert (row.depth_bytes, row.records) == (0, 0)  # as last recorded
+    fabric.record_rings()
     row = next(r for r in slab.rings() if (r.producer_role, r.producer_index, r.consumer_role) == (4, 0, 2))
     assert (row.capacity_bytes, row.depth_bytes, row.records, row.failed_offers, row.dropped) == (8192, 8064, 8, 1, 1)
     assert row.high_water_bytes >= 8064 - 8192 // 64 and row.total_bytes == 8064 and row.sampled_at_ns > 0

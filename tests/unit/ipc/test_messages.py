@@ -31,8 +31,8 @@ EXAMPLES = {
     messages.KEY_CAME: (9, [b"k"]),
     messages.HINTS_WATCH: ("10.0.0.2:8101", 3),
     messages.HINTS_EMPTY: ("10.0.0.2:8101", 3),
-    messages.SHARD_REQUEST: (2**64 - 1, 2**32 - 1, 0, b"*1\r\n$4\r\nPING\r\n"),
-    messages.SHARD_REPLY: (0, 2**32 - 1, b""),
+    messages.WORKER_REQUEST: (2**64 - 1, 2**32 - 1, 0, b"*1\r\n$4\r\nPING\r\n"),
+    messages.WORKER_REPLY: (0, 2**32 - 1, b""),
     messages.PING_PROBE: (1, 2, False),
 }
 

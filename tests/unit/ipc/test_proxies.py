@@ -72,10 +72,10 @@ def test_messages_arrive_with_their_fields(fabric: Fabric) -> None:
     assert gossip.io(1).topology(3, b"blob")
     assert gossip.replication.ping_probe(7, 8)
     assert replication.io(1).replica_reply(1, 2, 3, b"+OK\r\n")
-    assert io.io(1).shard_request(1, 2, 3, b"GET")
-    assert io.io(1).shard_reply(4, 5, b"x")
+    assert io.io(1).worker_request(1, 2, 3, b"GET")
+    assert io.io(1).worker_reply(4, 5, b"x")
     fate = {"conflict_class": 2, "token": 9, "dc_mask": 3, "need_ack": 0, "deadline_ms": 99}
-    origin = {"origin_node": 1, "origin_boot": 2, "origin_worker": 3, "sequence": 4, "stamp": 5}
+    origin = {"origin_node": 1, "origin_boot": 2, "origin_worker": 3, "sequence": 4, "timestamp": 5}
     assert io.replication.replicate(req_id=6, **origin, **fate, request=b"SET")
     seen = {}
     for endpoint in fabric.processes[:-1]:
@@ -96,8 +96,8 @@ def test_messages_arrive_with_their_fields(fabric: Fabric) -> None:
         ("on_control", "drain", 10_000),
         ("on_topology", 3, b"blob"),
         ("on_replica_reply", 1, 2, 3, b"+OK\r\n"),
-        ("on_shard_request", IO0, 1, 2, 3, b"GET"),
-        ("on_shard_reply", IO0, 4, 5, b"x"),
+        ("on_worker_request", IO0, 1, 2, 3, b"GET"),
+        ("on_worker_reply", IO0, 4, 5, b"x"),
     ]
 
 
@@ -233,8 +233,8 @@ def test_overflow_past_its_bound_is_dirty(fabric: Fabric) -> None:
 def test_a_large_value_goes_through_a_spill_file(fabric: Fabric, spill: SpillDirectory) -> None:
     io = proxies_of(fabric, IO0, spill)
     value = b"v" * 5000
-    assert io.io(1).shard_request(1, 0, 0, value)
-    assert io.io(1).shard_request(2, 0, 0, b"small")
+    assert io.io(1).worker_request(1, 0, 0, value)
+    assert io.io(1).worker_request(2, 0, 0, b"small")
     assert len(list(spill.path.iterdir())) == 1
     recorder = Recorder()
     drain(fabric, IO1, recorder, spill)
@@ -245,7 +245,7 @@ def test_a_large_value_goes_through_a_spill_file(fabric: Fabric, spill: SpillDir
 
 def test_a_spilled_message_that_comes_again_is_skipped(fabric: Fabric, spill: SpillDirectory) -> None:
     io = proxies_of(fabric, IO0, spill)
-    io.io(1).shard_request(1, 0, 0, b"v" * 5000)
+    io.io(1).worker_request(1, 0, 0, b"v" * 5000)
     record = dict(fabric.port(Role.IO, 1).inbound)[IO0].peek()
     assert record is not None
     recorder = Recorder()
@@ -259,10 +259,10 @@ def test_a_spilled_message_that_comes_again_is_skipped(fabric: Fabric, spill: Sp
 def test_no_room_for_spill_files_is_full(fabric: Fabric, spill: SpillDirectory) -> None:
     io = proxies_of(fabric, IO0, spill)
     for i in range(4):
-        assert io.io(1).shard_request(i, 0, 0, b"v" * 6000)
+        assert io.io(1).worker_request(i, 0, 0, b"v" * 6000)
     assert io.io(1).outbox.waiting == 1  # the fourth waits for room
     assert io.port.slab.get("spill_refused") >= 1
-    assert io.io(1).shard_request(9, 0, 0, b"v" * 20_001) is False  # would never fit
+    assert io.io(1).worker_request(9, 0, 0, b"v" * 20_001) is False  # would never fit
     recorder = Recorder()
     drain(fabric, IO1, recorder, spill)
     assert io.flush() is False
@@ -273,20 +273,20 @@ def test_no_room_for_spill_files_is_full(fabric: Fabric, spill: SpillDirectory) 
 def test_a_spill_file_is_not_written_for_a_full_ring(fabric: Fabric, spill: SpillDirectory) -> None:
     io = proxies_of(fabric, IO0, spill)
     fill(io.io(1).outbox)
-    assert io.io(1).shard_request(1, 0, 0, b"v" * 6000)
+    assert io.io(1).worker_request(1, 0, 0, b"v" * 6000)
     assert list(spill.path.iterdir()) == []
 
 
 def test_without_a_spill_directory_a_large_value_is_given_up(fabric: Fabric) -> None:
     io = proxies_of(fabric, IO0)
-    assert io.io(1).shard_request(1, 0, 0, b"v" * 5000) is False
+    assert io.io(1).worker_request(1, 0, 0, b"v" * 5000) is False
     assert io.io(1).outbox.ring.dropped == 1
 
 
 def test_a_successor_sweeps_the_spill_files_of_its_rings(fabric: Fabric, spill: SpillDirectory) -> None:
     io = proxies_of(fabric, IO0, spill)
-    io.io(1).shard_request(1, 0, 0, b"v" * 5000)
-    spill.write(io.io(1).outbox.spec.index, io.io(1).outbox.ring.producer_pos, b"never published")
+    io.io(1).worker_request(1, 0, 0, b"v" * 5000)
+    spill.write(io.io(1).outbox.spec.index, io.io(1).outbox.ring.producer_pos, b"never committed")
     proxies_of(fabric, IO0, spill)
     assert len(list(spill.path.iterdir())) == 1
 

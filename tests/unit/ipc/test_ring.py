@@ -69,7 +69,7 @@ def test_record_that_fits_neither_before_the_physical_end_nor_before_the_consume
     assert drain_all(ring) == [(2, b"dddddddd")]
 
 
-def test_padding_is_published_only_with_the_record_behind_it() -> None:
+def test_padding_is_committed_only_with_the_record_behind_it() -> None:
     ring, _ = ring_over(64)
     for _ in range(3):
         ring.offer(1, b"12345678")
@@ -199,7 +199,7 @@ def test_impossible_positions_are_found(consumer_pos: int, producer_pos: int) ->
     assert seen == []
 
 
-def test_figures() -> None:
+def test_metrics() -> None:
     ring, _ = ring_over(256)
     for _ in range(3):
         ring.offer(1, b"12345678")
@@ -270,14 +270,14 @@ def test_memory_stays_mapped_while_a_ring_uses_it() -> None:
     memory.append(0)
 
 
-def test_what_is_held_back_is_published_together():
+def test_what_is_held_back_is_committed_together():
     ring, memory = ring_over(1024)
     consumer = SpscRing(memory)
     assert ring.offer(1, b"a")
     ring.hold()
     assert ring.offer(2, b"b") and ring.offer(3, b"c" * 90) and ring.producer_pos > consumer.producer_pos
     assert drain_all(consumer) == [(1, b"a")] and consumer.is_empty()
-    ring.publish()
+    ring.commit()
     assert drain_all(consumer) == [(2, b"b"), (3, b"c" * 90)]
     assert ring.offer(4, b"d") and drain_all(consumer) == [(4, b"d")]
 
@@ -295,5 +295,5 @@ def test_what_is_held_back_takes_room():
     ring.hold()
     assert [ring.offer(1, b"12345678") for _ in range(5)] == [True] * 4 + [False]
     assert ring.has_room(1) is False
-    ring.publish()
+    ring.commit()
     assert len(drain_all(ring)) == 4

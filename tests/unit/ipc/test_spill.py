@@ -64,7 +64,7 @@ def test_a_full_disk_is_no_exception(tmp_path: Path) -> None:
     assert files(spill) == []
 
 
-def test_a_successor_sweeps_what_was_never_published(spill: SpillDirectory) -> None:
+def test_a_successor_sweeps_what_was_never_committed(spill: SpillDirectory) -> None:
     for ring, position in ((1, 64), (1, 128), (1, 192), (11, 128), (2, 128)):
         spill.write(ring, position, b"x")
     assert spill.sweep(1, 128) == 2

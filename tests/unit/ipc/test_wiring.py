@@ -44,9 +44,9 @@ def test_sizes_are_powers_of_two_at_least_as_asked() -> None:
 
 
 def test_bounds_come_from_the_config() -> None:
-    lane = next(s for s in wiring.expand(1, SIZES) if s.policy is FullPolicy.OVERFLOW)
-    assert (lane.capacity_bytes, lane.bound_bytes) == (1 << 20, 12345)
-    assert (lane.producer, lane.consumer) == (Endpoint(Role.IO, 0), Endpoint(Role.REPLICATION, 0))
+    ring = next(s for s in wiring.expand(1, SIZES) if s.policy is FullPolicy.OVERFLOW)
+    assert (ring.capacity_bytes, ring.bound_bytes) == (1 << 20, 12345)
+    assert (ring.producer, ring.consumer) == (Endpoint(Role.IO, 0), Endpoint(Role.REPLICATION, 0))
     assert wiring.size_keys() == set(SIZES)
     with pytest.raises(KeyError):
         wiring.expand(1, {})

@@ -36,7 +36,7 @@ ROWS = [
     NodeRow("dc-b", "rack-9", "10.1.0.1", 8101, (7,), flavour=C),
 ]  # fmt: skip
 NOTHING = Bulletin()
-PUBLISHED = ClusterView.published(encode_snapshot(3, ROWS))
+PUBLISHED = ClusterView.from_snapshot(encode_snapshot(3, ROWS))
 
 
 def document(
@@ -142,7 +142,7 @@ def test_the_seeds_are_read_back_as_the_same_cluster() -> None:
 def test_what_is_published_is_taken_over_whole() -> None:
     """Hints are a map by node id, which a strict reader of msgpack refuses."""
     rows = [replace(row, hints={2**60: 5}) for row in ROWS]
-    view = ClusterView.published(encode_snapshot(8, rows))
+    view = ClusterView.from_snapshot(encode_snapshot(8, rows))
     assert view.topology == Topology.build([row.node() for row in ROWS], 8)
     assert list(view.rows) == rows
 

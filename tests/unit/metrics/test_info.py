@@ -131,7 +131,7 @@ def test_every_datastore_field_moves_with_its_counters(node: FakeNode, name: str
     assert server_of(document(node))[name] == 7 * len(cells)
 
 
-def test_figures_of_all_io_workers_are_added_up(node: FakeNode) -> None:
+def test_metrics_of_all_io_workers_are_added_up(node: FakeNode) -> None:
     node.writer(Role.IO, 0).count("client_read_requests", 3)
     node.writer(Role.IO, 1).count("client_read_requests", 4)
     assert document(node)["shop"]["client_read_requests"] == 7
@@ -207,8 +207,8 @@ def test_payload_sizes_are_bytes(node: FakeNode) -> None:
 
 def test_memory_is_that_of_the_nodes_own_processes(node: FakeNode) -> None:
     node.start(Role.DATASTORE, pid=999_999_999)
-    figures = SystemMetrics(1.0, 0.5, 3_000_000, 2_000_000, 12)
-    doc = info_document(given(node, {os.getpid(): figures, 999_999_999: figures}))
+    measured = SystemMetrics(1.0, 0.5, 3_000_000, 2_000_000, 12)
+    doc = info_document(given(node, {os.getpid(): measured, 999_999_999: measured}))
     assert doc["dyn_memory"] == 6 * 3_000_000 // 1024
     datastore = next(row for row in doc["processes"] if row["role"] == "datastore")
     assert datastore["rss_bytes"] == 3_000_000
@@ -218,7 +218,7 @@ def test_processes_and_rings_are_listed(node: FakeNode) -> None:
     node.start(Role.GOSSIP, state=ProcessState.BACKOFF)
     node.writer(Role.GOSSIP).set_header("boot_count", 4)
     node.port(Role.SUPERVISOR).outbound[node.port(Role.ADMIN).endpoint].offer(0x70, b"x" * 40)
-    node.fabric.publish_rings()
+    node.fabric.record_rings()
     doc = document(node)
     gossip = next(row for row in doc["processes"] if row["name"] == "gossip")
     assert (gossip["state"], gossip["restarts"]) == ("backoff", 3)
@@ -229,8 +229,8 @@ def test_processes_and_rings_are_listed(node: FakeNode) -> None:
 
 def test_a_datastore_named_like_a_field_does_not_hide_the_field(node: FakeNode) -> None:
     node.identity = identity_of(CONFIG, 0, {})
-    figures = read_node(node.slab, type(node.identity)(pool="rack", datastore="client_eof", rack="r1"))
-    doc = info_document(InfoInput(figures, {}, {}, [], "h", 0))
+    measured = read_node(node.slab, type(node.identity)(pool="rack", datastore="client_eof", rack="r1"))
+    doc = info_document(InfoInput(measured, {}, {}, [], "h", 0))
     assert doc["rack"] == "r1"
     assert doc["rack (name)"]["client_eof"] == 0
     assert "server_eof" in doc["rack (name)"]["client_eof (name)"]
@@ -286,20 +286,20 @@ def test_every_command_named_by_a_kind_is_in_the_command_table() -> None:
 
 
 def test_the_process_table_knows_this_process() -> None:
-    figures = ProcessTable().read(os.getpid(), Role.IO, 0.0)
-    assert figures is not None
-    assert figures.cpu_s > 0
-    assert figures.rss_bytes >= (figures.pss_bytes or 0) > 0
-    assert (figures.open_fds or 0) >= 3
+    measured = ProcessTable().read(os.getpid(), Role.IO, 0.0)
+    assert measured is not None
+    assert measured.cpu_s > 0
+    assert measured.rss_bytes >= (measured.pss_bytes or 0) > 0
+    assert (measured.open_fds or 0) >= 3
 
 
 def test_the_memory_of_a_datastore_is_not_walked() -> None:
-    figures = ProcessTable().read(os.getpid(), Role.DATASTORE, 0.0)
-    assert figures is not None
-    assert figures.pss_bytes is None
+    measured = ProcessTable().read(os.getpid(), Role.DATASTORE, 0.0)
+    assert measured is not None
+    assert measured.pss_bytes is None
 
 
-def test_a_process_that_is_gone_has_no_figures() -> None:
+def test_a_process_that_is_gone_has_no_metrics() -> None:
     pid = os.fork()
     if pid == 0:
         os._exit(0)

@@ -75,13 +75,13 @@ def test_names_are_unique_and_have_the_prefix(node: FakeNode) -> None:
 
 
 def test_labels_are_only_those_of_the_design(node: FakeNode) -> None:
-    node.fabric.publish_rings()
+    node.fabric.record_rings()
     node.writer(Role.IO).post(encode(CLUSTER))
     used = {label for _, labels in samples(node) for label, _ in labels}
     assert used == {"role", "dc", "rack", "peer", "command_class", "le", "reason"}
 
 
-def test_each_peer_has_figures_of_its_own(node: FakeNode) -> None:
+def test_each_peer_has_metrics_of_its_own(node: FakeNode) -> None:
     node.writer(Role.IO, 0).post(encode(CLUSTER))
     node.writer(Role.IO, 1).post(encode(Bulletin((), (PeerRow("10.0.0.2", 8101, 2, 1, in_flight=2),))))
     two = {"peer": "10.0.0.2:8101", "dc": "dc-a", "rack": "rack-2"}
@@ -103,7 +103,7 @@ def test_each_other_datacenter_has_its_lag(node: FakeNode) -> None:
     assert ("datacenter_lag_requests", frozenset({("dc", "dc-a")})) not in samples(node)
 
 
-def test_each_lane_of_missed_writes_has_its_figures(node: FakeNode) -> None:
+def test_each_queue_of_missed_writes_has_its_metrics(node: FakeNode) -> None:
     rows = (HintRow("10.0.0.2:8101", 12, 5000, 1500, "", 3), HintRow("datacenter dc-b", dirty="the log was damaged"))
     node.writer(Role.REPLICATION).post(encode(Bulletin(hints=rows)))
     names = ("pending", "pending_bytes", "oldest_seconds", "dirty", "lost_total")
@@ -196,7 +196,7 @@ def test_rings_by_the_process_at_their_end(node: FakeNode) -> None:
     to_gossip = node.port(Role.SUPERVISOR).outbound[node.port(Role.GOSSIP).endpoint]
     for ring, size_bytes in ((to_admin, 8), (to_admin, 8), (to_gossip, 2040)):
         ring.offer(0x70, b"x" * size_bytes)
-    node.fabric.publish_rings()
+    node.fabric.record_rings()
     assert value(node, "ring_depth_bytes", role="admin") == 32
     assert value(node, "ring_high_water_bytes", role="gossip") == 2048
     assert value(node, "ring_records_total", role="supervisor") == 3
@@ -220,7 +220,7 @@ def test_the_state_of_the_node_is_the_number_of_c(node: FakeNode) -> None:
 def test_promtool_has_nothing_to_say(node: FakeNode) -> None:
     assert PROMTOOL is not None
     node.start(Role.DATASTORE)
-    node.fabric.publish_rings()
+    node.fabric.record_rings()
     checked = subprocess.run(
         [PROMTOOL, "check", "metrics"], input=text(node), capture_output=True, text=True, check=False
     )

@@ -28,7 +28,7 @@ def test_a_node_with_a_datastore_of_its_own(tmp_path: Path) -> None:
         ({"secure_server_option": "datacenter", "pem_key_file": "/nowhere/key.pem"}, ConfigError, "/nowhere/key.pem"),
     ],
 )
-def test_what_no_second_start_mends(more: dict[str, str], problem: type[DynomiteError], text: str) -> None:
+def test_what_no_second_start_repairs(more: dict[str, str], problem: type[DynomiteError], text: str) -> None:
     with pytest.raises(problem, match=text):
         check(build({**NODE, **STORE, **more}))
 

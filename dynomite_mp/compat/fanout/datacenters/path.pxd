@@ -47,7 +47,7 @@ cdef struct Awaited:                   # what a slot awaits the reply to
     uint8_t is_write
     uint8_t is_missed               # by a rack
     uint8_t is_settled              # the io worker has its verdict
-    uint8_t has_c_owner             # it went to a C node, whose replies to writes are compared
+    uint8_t has_c_owner             # it went to a Netflix Dynomite node, whose replies to writes are compared
 
 
 cdef class WanPath(DataPath):

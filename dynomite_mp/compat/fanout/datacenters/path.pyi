@@ -66,7 +66,7 @@ class WanPath(DataPath):
         """Deadlines; True: call it again in 10 ms."""
     def forget_hint_logs(self) -> None: ...
     def owes(self) -> bool: ...
-    def figures(self) -> dict[str, int]:
+    def statistics(self) -> dict[str, int]:
         """Gauges by the name of their cell; feeds histograms, so call it once a second."""
     def lags(self, now_ms: int = 0) -> dict[str, tuple[int, int, int, int, int, int]]:
         """{datacenter: (writes not acknowledged, their bytes, ms since the oldest, sent, failed over, dropped)}."""

@@ -12,7 +12,7 @@ answers with the verdict.
 
 The log is the queue (queue): a write leaves it when it is answered. One that cannot be sent waits in it; one whose
 answer is lost is sent again, marked as such, to whichever rack can be reached; by its origin and sequence the owners
-know what they have. A C node does not know, and gets again only what overwrites.
+know what they have. A Netflix Dynomite node does not know, and gets again only what overwrites.
 
 Invariants: a slow or dead datacenter costs memory for at most peer_bytes a connection here, disk for the log, and
 nothing in the io workers; a live one costs no reading of the log, and one write to it for each drain of a ring.
@@ -39,7 +39,7 @@ from dynomite_mp.protocol.command_lookup cimport (
 )
 from dynomite_mp.protocol.dnode.header cimport (
     DNODE_HEADER_MOST, DNODE_REQ, DNODE_REQ_FORWARD, DNODE_VERSION_PLACES, EXTENSION_ERRAND, EXTENSION_MOST,
-    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
+    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_TIMESTAMP, Extension, encode_extension,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan, request_scan_reset
 from dynomite_mp.workers.links.conn cimport Conn
@@ -50,7 +50,7 @@ from dynomite_mp.ipc.message_codec cimport ACK_ALL_NODES, ACK_ANY, ACK_NONE, ACK
 from dynomite_mp.protocol.protocol cimport Protocol
 from dynomite_mp.protocol.verdicts cimport FATE_LARGE, FATE_OPEN
 from dynomite_mp.workers.links.request cimport Slot, slots_at
-from dynomite_mp.workers.links.target_conn cimport queue_figures
+from dynomite_mp.workers.links.target_conn cimport queue_statistics
 from dynomite_mp.compat.fanout.datacenters.queue cimport WanQueue
 
 from dynomite_mp.membership.continuum import continuum_of
@@ -70,7 +70,7 @@ cdef enum:
     # What became of an attempt to send
     NOWHERE = 0
     SENT = 1
-    NEVER = 2                       # only C nodes can be reached, and must not get it twice
+    NEVER = 2                       # only Netflix Dynomite nodes can be reached, and must not get it twice
 
 cdef int UNSENDABLE = DirtyReason.UNSENDABLE
 cdef int OLD = DirtyReason.OLD
@@ -146,7 +146,7 @@ cdef class WanPath(DataPath):
         self.w_out_length = histogram_index("remote_peer_out_queue_length")
 
     def set_datacenters(self, datacenters, conns):
-        """A new topology; `conns` are (RemoteRack, place, PeerOutConn) to keep. A datacenter's figures go on."""
+        """A new topology; `conns` are (RemoteRack, place, PeerOutConn) to keep. A datacenter's statistics go on."""
         cdef RemoteRack rack
         cdef RemoteDatacenter dc, before
         for dc in datacenters:
@@ -300,7 +300,7 @@ cdef class WanPath(DataPath):
                 extension.protocol = 2
                 extension.flags = EXTENSION_ERRAND
                 data_len = encode_extension(data, &extension)
-            # One of our nodes cuts a request of several keys by its own datacenter's tokens; a C node gets it wrong.
+            # Our nodes split a request of several keys by their datacenter's tokens. Netflix Dynomite gets it wrong.
             slot = conn.enqueue_frame(head, DNODE_REQ_FORWARD if conn.is_ours else DNODE_REQ, data, data_len,
                                       record.request, record.request_len)
             if slot == NULL:
@@ -656,7 +656,7 @@ cdef class WanPath(DataPath):
 
     cdef int answered(self, Awaited* sent, const char* p, size_t n, bint is_error) except -1:
         """A refusal that may pass is no answer; any other error the datastores of that datacenter gave. What none of
-        them takes in one piece a comparison may bring in parts."""
+        them takes in one piece a repair may bring in parts."""
         cdef WanQueue queue = <WanQueue>sent.queue
         if is_error and self.protocol.fate_of(p, n) & FATE_LARGE:
             queue.log.mark_dirty(UNSENDABLE, self.now_ms)
@@ -669,7 +669,7 @@ cdef class WanPath(DataPath):
         return 0
 
     cdef int target_silent(self, PeerOutConn conn) except -1:
-        """What a silent node owes to a queue goes to another rack; should it wake up, the owners know it by its id. An
+        """Send an unresponsive node's queued writes to another rack. The owners detect duplicates by their ids. An
         io worker has other ways, or says that the outcome is unknown."""
         cdef uint64_t at
         cdef Slot* slot
@@ -720,7 +720,7 @@ cdef class WanPath(DataPath):
         """Whether a reply of another datacenter is awaited."""
         return self.in_flight > 0
 
-    def figures(self):
+    def statistics(self):
         """Gauges as {cell of the counter table: value}, measured now; feeds the queue length histograms too."""
         cdef RemoteDatacenter dc
         cdef RemoteRack rack
@@ -731,7 +731,7 @@ cdef class WanPath(DataPath):
         return dict(zip(
             ("remote_peer_in_queue", "remote_peer_in_queue_bytes", "remote_peer_out_queue",
              "remote_peer_out_queue_bytes"),
-            queue_figures(conns, self.slab, self.w_in_length, self.w_out_length)))
+            queue_statistics(conns, self.slab, self.w_in_length, self.w_out_length)))
 
     def lags(self, now_ms=0):
         """{datacenter: (writes not acknowledged, their bytes, ms since the oldest, sent, failed over, dropped)}.
@@ -767,11 +767,11 @@ cdef size_t extension_of(char* out, const Replicate* record, uint32_t flags) noe
     """What our nodes are told of a write: when and where it was made, and whether it may come a second time."""
     cdef Extension extension
     memset(&extension, 0, sizeof(Extension))
-    extension.fields = EXTENSION_STAMP | EXTENSION_ORIGIN
-    extension.clock = record.stamp
+    extension.fields = EXTENSION_TIMESTAMP | EXTENSION_ORIGIN
+    extension.clock = record.timestamp
     extension.protocol = 2
     extension.flags = flags
-    extension.stamp = record.stamp
+    extension.timestamp = record.timestamp
     extension.origin_node = record.origin_node
     extension.origin_boot = record.origin_boot
     extension.origin_worker = record.origin_worker

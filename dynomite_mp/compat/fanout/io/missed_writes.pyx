@@ -1,7 +1,7 @@
 """Turns a write that a replica has missed under fan-out into a hint, on the ring buffer to the replication process.
 
-A replica misses a write if it is down, silent, over its budget or too late, or if its datastore refuses the write for
-now while another one takes it. It is then behind: this node reads elsewhere until the replica has its hints.
+A replica misses a write if it is down, unresponsive, over its budget or too late, or if its datastore refuses the write
+for now while another one takes it. It is then behind: this node reads elsewhere until the replica has its hints.
 
 With a primary, later writes for a replica that is behind become hints too, so that they keep their order. Under load
 such a replica would stay behind for ever. So once it has nearly all hints, writes pause until it has the rest.
@@ -20,7 +20,7 @@ from dynomite_mp.workers.links.request cimport Request
 from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 cdef enum:
-    NEARLY_ALL = 5000               # hints that a replica may still lack when writes pause for it
+    NEARLY_ALL = 5000               # hints that a replica may still be missing when writes pause for it
     PAUSE_MS = 200
 
 

@@ -5,7 +5,7 @@ from dynomite_mp.compat.fanout.io.missed_writes cimport MissedWrites
 from dynomite_mp.compat.fanout.io.outcomes cimport Outcomes
 from dynomite_mp.compat.fanout.io.plans cimport Plans
 from dynomite_mp.compat.fanout.io.primary cimport Primary
-from dynomite_mp.compat.fanout.io.stamps cimport Stamps
+from dynomite_mp.compat.fanout.io.timestamps cimport Timestamps
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.workers.io.path.compat_hooks cimport CompatHooks
@@ -16,7 +16,7 @@ from dynomite_mp.workers.io.path.request_path cimport RequestPath
 cdef class FanoutPath(CompatHooks):
     cdef RequestPath path
     cdef readonly State state
-    cdef readonly Stamps stamps
+    cdef readonly Timestamps timestamps
     cdef readonly MissedWrites missed
     cdef readonly Primary primary
     cdef Outcomes outcomes

@@ -2,15 +2,15 @@ from typing import final
 
 from dynomite_mp.compat.fanout.io.missed_writes import MissedWrites
 from dynomite_mp.compat.fanout.io.primary import Primary
-from dynomite_mp.compat.fanout.io.stamps import Stamps
 from dynomite_mp.compat.fanout.io.state import State
+from dynomite_mp.compat.fanout.io.timestamps import Timestamps
 from dynomite_mp.workers.io.path.compat_hooks import CompatHooks
 from dynomite_mp.workers.io.path.request_path import RequestPath
 
 @final
 class FanoutPath(CompatHooks):
     state: State
-    stamps: Stamps
+    timestamps: Timestamps
     missed: MissedWrites
     primary: Primary
 

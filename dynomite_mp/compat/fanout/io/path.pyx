@@ -1,6 +1,6 @@
 """Fan-out's part of an io worker's data path. It implements the request path's compat_hooks.
 
-    state -> stamps -> missed_writes -> outcomes -> plans -> primary -> path
+    state -> timestamps -> missed_writes -> outcomes -> plans -> primary -> path
 
 Each part holds references to the earlier ones. The hooks stay installed under the log, because requests from before the
 switch may be in flight, and a peer may switch a moment later.
@@ -17,7 +17,7 @@ from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len,
 from dynomite_mp.protocol.command_lookup cimport ACCESS_WRITE, EFFECT_EXPIRE_AT, CommandRow
 from dynomite_mp.protocol.dnode.header cimport (
     EXTENSION_ERRAND, EXTENSION_FORCE_READ, EXTENSION_LEADER, EXTENSION_LEVEL_MASK, EXTENSION_LEVEL_SHIFT,
-    EXTENSION_STAMP, Extension,
+    EXTENSION_TIMESTAMP, Extension,
 )
 from dynomite_mp.protocol.frames cimport FRAME_OK, RequestScan
 from dynomite_mp.protocol.verdicts cimport EXPIRY_ABSOLUTE, FATE_LARGE, FATE_UNDONE
@@ -41,10 +41,10 @@ cdef class FanoutPath(CompatHooks):
     def __cinit__(self, RequestPath path):
         self.path = path
         self.state = State()
-        self.stamps = Stamps(path, path.owners, self.state)
+        self.timestamps = Timestamps(path, path.owners, self.state)
         self.missed = MissedWrites(path, path.owners, self.state)
         self.outcomes = Outcomes(path, path.targets, path.answers)
-        self.plans = Plans(path.targets, self.state, self.stamps, self.missed, self.outcomes)
+        self.plans = Plans(path.targets, self.state, self.timestamps, self.missed, self.outcomes)
         self.primary = Primary(path, path.steps, path.owners, self.state, path.answers, self.plans)
         buf_init(&self.absolute)
 
@@ -98,8 +98,8 @@ cdef class FanoutPath(CompatHooks):
         """
         if not (self.state.fans_out and (row.effect == EFFECT_EXPIRE_AT and scan.argc > 3 or self.state.has_primary)):
             return NULL
-        if (flags & WITH_LOCAL_ONLY or (self.incoming != NULL and self.incoming.fields & EXTENSION_STAMP)
-                or self.state.has_c_nodes):
+        if (flags & WITH_LOCAL_ONLY or (self.incoming != NULL and self.incoming.fields & EXTENSION_TIMESTAMP)
+                or self.state.has_netflix_nodes):
             return NULL
         buf_clear(&self.absolute)
         if self.path.protocol.absolute_expiry(row, p, scan, <int64_t>(unix_ns() // MS),
@@ -110,17 +110,17 @@ cdef class FanoutPath(CompatHooks):
             return NULL
         return buf_ptr(&self.absolute)
 
-    cdef void stamp(self, Request* request, const char* p, size_t n) noexcept:
-        if self.state.fans_out and request.stamp == 0:
-            self.stamps.stamp(request, p, n)
+    cdef void timestamp(self, Request* request, const char* p, size_t n) noexcept:
+        if self.state.fans_out and request.timestamp == 0:
+            self.timestamps.timestamp(request, p, n)
 
     cdef bint is_superseded(self, Request* request, const char* p, size_t n) except -1:
-        return not self.stamps.admit(request, self.path.forms.keys_of(p, n))
+        return not self.timestamps.admit(request, self.path.forms.keys_of(p, n))
 
     cdef int write_answered(self, Request* request, TargetConn conn, int rack, int what, int fate,
                             const char* p, size_t n) except -1:
         if type(conn) is DatastoreConn and fate & FATE_UNDONE:
-            self.stamps.not_executed(request)
+            self.timestamps.not_executed(request)
         if not request.is_owed:
             return 0
         if what == OUT_UNREACHABLE:
@@ -134,9 +134,9 @@ cdef class FanoutPath(CompatHooks):
     cdef int write_lost(self, Request* request, TargetConn conn, bint is_unsent, const char* p, size_t n) except -1:
         if isinstance(conn, DatastoreConn):
             if is_unsent:
-                self.stamps.not_executed(request)
-            elif self.stamps.recent is not None:
-                self.stamps.recent.has_unknown_outcome = True
+                self.timestamps.not_executed(request)
+            elif self.timestamps.recent is not None:
+                self.timestamps.recent.has_unknown_outcome = True
         if request.is_owed:
             self.missed.by_target(request, conn, HINT_MISSED if is_unsent else HINT_UNKNOWN, p, n)
         return 0
@@ -156,7 +156,7 @@ cdef class FanoutPath(CompatHooks):
             if not self.primary.may_lead(p, scan, row):
                 return self.path.answers.refuse(conn, E_NOT_LEADER)
             conn.goes_first = False
-            flags = conn.group | (WITH_FORWARD if self.stamps.is_remote(extension) else WITH_ERRAND | level)
+            flags = conn.group | (WITH_FORWARD if self.timestamps.is_remote(extension) else WITH_ERRAND | level)
         if extension.flags & EXTENSION_FORCE_READ:
             flags |= WITH_FORCE
         if extension.flags & EXTENSION_ERRAND:
@@ -176,19 +176,19 @@ cdef class FanoutPath(CompatHooks):
             self.incoming = NULL
 
     cdef int adopt(self, Request* request) except -1:
-        return self.stamps.adopt(request, self.incoming)
+        return self.timestamps.adopt(request, self.incoming)
 
     cdef bytes with_types(self, uint16_t command, bytes request, bytes reply):
         return reshape_frame(command, request, reply)
 
     cdef int heard_clock(self, Conn conn, uint64_t clock) except -1:
-        return self.stamps.follow(<void*>conn, clock)
+        return self.timestamps.follow(<void*>conn, clock)
 
     cdef uint64_t clock_reading(self) noexcept:
-        return self.stamps.clock.reading(unix_ns()) if self.state.fans_out else 0
+        return self.timestamps.clock.reading(unix_ns()) if self.state.fans_out else 0
 
     cdef size_t describe_write(self, Request* request, const char** data) noexcept:
-        return self.stamps.describe_write(request, data)
+        return self.timestamps.describe_write(request, data)
 
     cdef void end_turn(self) noexcept:
         if self.state.remote is not None:
@@ -230,4 +230,4 @@ cdef class FanoutPath(CompatHooks):
         return False
 
     def clock_ahead_ms(self):
-        return self.stamps.clock.ahead_ms if self.stamps.clock is not None else 0
+        return self.timestamps.clock.ahead_ms if self.timestamps.clock is not None else 0

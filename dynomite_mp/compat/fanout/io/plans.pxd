@@ -3,7 +3,7 @@ cimport cython
 
 from dynomite_mp.compat.fanout.io.missed_writes cimport MissedWrites
 from dynomite_mp.compat.fanout.io.outcomes cimport Outcomes
-from dynomite_mp.compat.fanout.io.stamps cimport Stamps
+from dynomite_mp.compat.fanout.io.timestamps cimport Timestamps
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.workers.io.path.answers cimport Answers
@@ -20,7 +20,7 @@ cdef class Plans:
     cdef Answers answers
     cdef Targets targets
     cdef State state
-    cdef Stamps stamps
+    cdef Timestamps timestamps
     cdef MissedWrites missed
     cdef Outcomes outcomes
 

@@ -13,7 +13,7 @@ from libc.stdint cimport uint16_t
 
 from dynomite_mp.compat.fanout.io.missed_writes cimport HINT_MISSED, MissedWrites
 from dynomite_mp.compat.fanout.io.outcomes cimport Outcomes
-from dynomite_mp.compat.fanout.io.stamps cimport Stamps
+from dynomite_mp.compat.fanout.io.timestamps cimport Timestamps
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.compat.fanout.quorum cimport reply_set_new
 from dynomite_mp.ipc.message_codec cimport ACK_ANY, ACK_NONE, ACK_READ, ACK_WRITE
@@ -27,13 +27,13 @@ from dynomite_mp.workers.links.request cimport Request, Tally, request_release
 
 
 cdef class Plans:
-    def __cinit__(self, Targets targets, State state, Stamps stamps, MissedWrites missed, Outcomes outcomes):
+    def __cinit__(self, Targets targets, State state, Timestamps timestamps, MissedWrites missed, Outcomes outcomes):
         self.path = targets.path
         self.owners = targets.owners
         self.answers = targets.answers
         self.targets = targets
         self.state = state
-        self.stamps = stamps
+        self.timestamps = timestamps
         self.missed = missed
         self.outcomes = outcomes
 
@@ -82,8 +82,8 @@ cdef class Plans:
         request.own_rack = <uint16_t>self.owners.table.my_rack
         request.remote_pending = <uint16_t>self.owners.table.remote_dcs if request.mode == PLAN_EACH_SAFE_QUORUM else 0
         request.is_owed = request.is_write and self.state.fans_out
-        if request.is_owed and request.stamp == 0:
-            self.stamps.stamp(request, p, n)
+        if request.is_owed and request.timestamp == 0:
+            self.timestamps.timestamp(request, p, n)
         return True
 
     cdef int to_racks(self, Request* request, int first, const CommandRow* row, const char* p, size_t n,

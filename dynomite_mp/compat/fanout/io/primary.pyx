@@ -98,8 +98,8 @@ cdef class Primary:
             if not request.is_write or self.path.holds_writes:      # a held write has no effect to send
                 return DOWN
             request.mode = PLAN_AT_PRIMARY
-            if request.stamp:
-                self.plans.stamps.restamp(request, p, n)
+            if request.timestamp:
+                self.plans.timestamps.restamp(request, p, n)
             return self.targets.to_datastore(request, rack, row, p, n, request.parent == NULL)
         if node == NO_OWNER or request.is_errand:
             return DOWN
@@ -160,7 +160,7 @@ cdef class Primary:
                 part.mode, part.is_write, part.command = PLAN_ONE_WRITE, True, request.command
             if self.plans.expect(part, p, scan.pos):
                 part.is_taken = True
-                self.plans.stamps.admit(part, self.targets.forms.keys_of(p, scan.pos))
+                self.plans.timestamps.admit(part, self.targets.forms.keys_of(p, scan.pos))
                 self.plans.outcomes.outcome(part, self.owners.table.my_rack, OUT_GOOD, reply, reply_len, NULL, 0)
                 self.plans.to_racks(part, 1, self.protocol.row_of(p, &scan, NULL), p, scan.pos, False)
                 self.path.slab.add(self.path.cells.lead_effects, 1)
@@ -196,7 +196,7 @@ cdef class Primary:
         memset(&extension, 0, sizeof(Extension))
         extension.protocol, extension.flags = 2, EXTENSION_LEADER
         buf_clear(&self.written)
-        if self.protocol.put_key_request(&self.written, self.protocol.publish_here, key, len(key)) < 0:
+        if self.protocol.put_key_request(&self.written, self.protocol.dump_here, key, len(key)) < 0:
             raise MemoryError
         for rack in range(self.owners.table.racks):
             node = self.owners.table.owner(rack, token)

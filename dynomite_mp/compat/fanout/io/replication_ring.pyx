@@ -61,7 +61,7 @@ cdef class RemoteSender:
         if ack != ACK_NONE:                         # whom the verdict is for
             record.origin_worker = request.id.origin_worker & <uint32_t>0xFFFF0000 | <uint32_t>self.worker_index
         record.sequence = request.id.sequence
-        record.stamp = request.stamp
+        record.timestamp = request.timestamp
         record.conflict_class = request.conflict if request.conflict else row.conflict
         record.token = request.token
         record.dc_mask = <uint64_t>0 - 1
@@ -93,7 +93,7 @@ cdef class RemoteSender:
         record.origin_boot = request.id.origin_boot
         record.origin_worker = request.id.origin_worker
         record.sequence = request.id.sequence
-        record.stamp = request.stamp
+        record.timestamp = request.timestamp
         record.conflict_class = request.conflict if request.conflict else row.conflict
         record.token = request.token
         record.request_len = <uint32_t>n
@@ -139,5 +139,5 @@ cdef class RemoteSender:
     cdef void ring_doorbell(self) noexcept:
         if self.must_ring:
             self.must_ring = False
-            self.ring.c_publish()
+            self.ring.c_commit()
             self.doorbell.c_ring()

@@ -35,7 +35,7 @@ def install(context: WorkerContext, path: RequestPath, proxies: Proxies) -> Fano
             )
 
     fanout = path.owners.compat = FanoutPath(path)
-    fanout.stamps.set_identity(
+    fanout.timestamps.set_identity(
         context.node_id,
         context.boot_id,
         skew_max_ms=config.max_clock_skew_ms,

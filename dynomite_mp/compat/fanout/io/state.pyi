@@ -6,7 +6,7 @@ from dynomite_mp.compat.fanout.io.replication_ring import RemoteSender
 class State:
     fans_out: bool
     has_primary: bool
-    has_c_nodes: bool
+    has_netflix_nodes: bool
     reads_remote: bool
     write_gate: int
     remote: RemoteSender

@@ -38,8 +38,8 @@ class Clients:
             b"db": lambda session, value: session.database == int(value),
             b"flags": lambda session, value: set(value) <= set(session.flags.encode()),
             b"capa": lambda session, value: session.can_redirect or not value,
-            b"maxage": lambda session, value: session.conn is not None and session.conn.figures()[1] >= int(value),
-            b"idle": lambda session, value: session.conn is not None and session.conn.figures()[2] >= int(value),
+            b"maxage": lambda session, value: session.conn is not None and session.conn.statistics()[1] >= int(value),
+            b"idle": lambda session, value: session.conn is not None and session.conn.statistics()[2] >= int(value),
         }
         context.broadcasts.handlers |= {"clients": self._lines, "kill": self._kill_here}
         self.handlers: Handlers = {

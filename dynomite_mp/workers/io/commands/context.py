@@ -142,7 +142,7 @@ class CommandContext:
         return self.send(session, request(*words), session.database)
 
     async def ask_datastore(self, session: Session | None, *words: bytes | str | int) -> bytes:
-        """Send a command without keys to this node's datastore, or to a leader's if this one is down or silent.
+        """Send a command without keys to this node's datastore, or to a leader's if this one is down or unresponsive.
 
         A node without its datastore still serves keys, so it keeps its clients, and they need these commands too.
         The command must do no harm if it is executed twice.

@@ -110,7 +110,7 @@ class Dispatcher:
             **CommandInfo(context, self._newer, self._by_table).handlers,
             **self._replicas.handlers,
             **self._tracked.handlers,
-            **Info(context, self._tracked.figures, roles).handlers,
+            **Info(context, self._tracked.statistics, roles).handlers,
             **roles.handlers,
             **self._sentinel.handlers,
             **self._channels.handlers,

@@ -2,12 +2,12 @@
 
 Libraries travel as source code, which datastores of any version can load (cluster_values). In a cluster, a function
 that writes runs as a script (protocol.redis.function_scripts). The script is built from a listing of the local
-datastore's functions that is at most a second old. If that datastore lacks the cluster's code, a leader's is listed.
-If both have refused a client's code, the listing gives only the function's library and flags.
+datastore's functions that is at most a second old. If that datastore is missing the cluster's code, a leader's is
+listed. If both have refused a client's code, the listing gives only the function's library and flags.
 
 A datastore may have libraries that no client has loaded through the cluster. Its node shares those too, because a full
-sync copies only the libraries of its source, which may lack them. The source's code may also be outdated, so the node
-loads the cluster's code again after each sync. A foreign datastore neither gets libraries nor shares them.
+sync copies only the libraries of its source, which may be missing them. The source's code may also be outdated, so the
+node loads the cluster's code again after each sync. A foreign datastore neither gets libraries nor shares them.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class Functions:
         self._copies = 0  # of libraries, by syncs
         self._listing: asyncio.Task[None] | None = None
         self._functions: dict[bytes, Function] = {}
-        self._outdated: dict[bytes, bytes] = {}  # the names of listed libraries that lack the cluster's code, by code
+        self._outdated: dict[bytes, bytes] = {}  # the names of listed libraries without the cluster's code, by code
         context.broadcasts.handlers["other_functions"] = self._outdate
         self.handlers: Handlers = {f"function|{verb}": self._change for verb in ("load", "delete", "flush", "restore")}
 

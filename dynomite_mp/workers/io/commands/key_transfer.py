@@ -32,7 +32,7 @@ class Value(NamedTuple):
     ttl_ms: int
     payload: bytes
     deadline_ms: int
-    """Not positive if the key does not expire, or if the datastore lacks PEXPIRETIME, as Redis 6.2 does."""
+    """Not positive if the key does not expire, or if the datastore has no PEXPIRETIME, like Redis 6.2."""
 
     def restoring(self, key: bytes, options: Iterable[bytes]) -> bytes:
         """Return the RESTORE request. A relative expiry extends the key's life by the time between the steps."""

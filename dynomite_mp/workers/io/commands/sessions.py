@@ -357,7 +357,7 @@ class Sessions:
     def line_of(self, session: Session) -> str:
         """Return the session's line in CLIENT LIST."""
         conn = session.conn
-        fd, age_s, idle_s, asked, room, reply_room = conn.figures() if conn else (-1, 0, 0, 0, 0, 0)
+        fd, age_s, idle_s, asked, room, reply_room = conn.statistics() if conn else (-1, 0, 0, 0, 0, 0)
         last = commands.COMMANDS[conn.last_command - 1].name if conn and conn.last_command else "NULL"
         unread = conn.unread_bytes if conn else 0
         subscribed = " ".join(f"{kind}sub={len(session.subscriptions.get(kind, ()))}" for kind in ("", "p", "s"))

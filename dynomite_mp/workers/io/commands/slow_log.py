@@ -34,7 +34,7 @@ from dynomite_mp.workers.io.path.log_path import LogPath
 from dynomite_mp.workers.io.service_watch import ServiceWatch
 
 THRESHOLD, LENGTH = b"slowlog-log-slower-than", b"slowlog-max-len"
-STANDSTILL_S: Final = 0.04  # a shorter stall is never noticed
+STALL_S: Final = 0.04  # a shorter stall is never noticed
 WAITED_MOST: Final = 16_384
 ENTRIES_MOST: Final = 128  # of each datastore
 PERIODS_MOST: Final = 1024
@@ -111,7 +111,7 @@ class SlowLog:
     def on_slow(self) -> None:
         """Record the waiting requests at the start of a stall. Called every few milliseconds while it lasts."""
         before_s, self._slow_s = self._slow_s, self._context.loop.time()
-        if self._slow_s - before_s > STANDSTILL_S:
+        if self._slow_s - before_s > STALL_S:
             for asked, session, _ in self._context.command_path.unanswered():
                 if session and asked.startswith(b"*"):
                     self._waited.append((hash(request(*shortened(words_of(asked)))), time.time(), _sender(session)))
@@ -127,7 +127,7 @@ class SlowLog:
             same = waited[hash(words)]
             while same and same[-1].at_s > ended_s + 1:
                 same.pop()
-            is_seen = same and took_s >= STANDSTILL_S and same[-1].at_s >= ended_s - took_s
+            is_seen = same and took_s >= STALL_S and same[-1].at_s >= ended_s - took_s
             found.append(same.pop().sender if is_seen else None)
         return found
 

@@ -58,7 +58,7 @@ class TrackedClients:
         self._changes.tick(is_wanted=bool(self._clients))
         self._own.forget_old()
 
-    def figures(self) -> dict[str, int]:
+    def statistics(self) -> dict[str, int]:
         """Return the tracking metrics, by their names in INFO."""
         return {
             "tracking_clients": len(self._clients),

@@ -3,7 +3,7 @@
 An election would not help, because the next leader has to load the same value.
 
 Invariant: the wait ends with the store's turn, and is bounded by the size of the values. A store that hangs is still
-replaced. So is a node that falls silent, because each announcement covers only a short time.
+replaced. So is a node that becomes unresponsive, because each announcement covers only a short time.
 """
 
 import asyncio

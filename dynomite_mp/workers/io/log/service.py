@@ -349,7 +349,7 @@ class LogService(LogHost):
         return owned, others
 
     def may_report_late(self, key: bytes) -> bool:
-        """Whether this node has a replica of the key, but `tell_written` may lack a write that has its reply."""
+        """Whether this node has a replica of the key, but `tell_written` may be missing a write that has its reply."""
         owned, _ = self._by_replica([key])
         return any(
             key not in self.wanted_keys or self._me not in self.node.coordinators[self._indexes[one.shard.name]].in_sync

@@ -2,7 +2,7 @@
 
 An exchange has no timeout, because a script or a large value may take any time. But TCP does not report a connection
 that a proxy or a failed machine has dropped after it acknowledged the request. So a connection also counts as lost if
-it stays silent while the datastore answers on a new one.
+it stays unresponsive while the datastore answers on a new one.
 """
 
 import asyncio

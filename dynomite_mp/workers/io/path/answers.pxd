@@ -21,7 +21,7 @@ cdef class Answers:
     cdef int gate                   # see set_gate
     cdef list held                  # SourceConn whose next request waits, oldest first
     cdef bint rerunning
-    cdef list shards                # ShardLink by io worker index, None for this one
+    cdef list worker_links          # WorkerLink by io worker index, None for this one
 
     cdef int complete(self, Request* request, const char* p, size_t n) except -1
     cdef int fail(self, Request* request, uint16_t code) except -1

@@ -19,7 +19,7 @@ from dynomite_mp.protocol.command_lookup cimport CLASS_NONE
 from dynomite_mp.protocol.split_request cimport SplitRequest
 from dynomite_mp.workers.io.path.codes cimport E_DATASTORE_TIMEOUT, E_PEER_LOST, E_PEER_TIMEOUT, E_UNKNOWN
 from dynomite_mp.workers.io.path.samples cimport time_command
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
 from dynomite_mp.workers.links.conn cimport Conn
@@ -35,7 +35,7 @@ cdef class Answers:
         self.protocol = path.protocol
         self.order = order
         self.held = []
-        self.shards = []
+        self.worker_links = []
         buf_init(&self.scratch)
         buf_init(&self.merged)
 
@@ -50,10 +50,10 @@ cdef class Answers:
             return 0
         if request.parent != NULL:
             return self.part_complete(request, p, n)
-        if request.shard:
+        if request.worker:
             request.state = REQUEST_ANSWERED
-            self.path.slab.add(self.path.cells.shard_replies_sent, 1)
-            return (<ShardLink>self.shards[request.shard - 1]).send_reply(request, p, n)
+            self.path.slab.add(self.path.cells.worker_replies_sent, 1)
+            return (<WorkerLink>self.worker_links[request.worker - 1]).send_reply(request, p, n)
         self.path.slab.observe(self.path.cells.request_latency + request.klass, self.path.now_ns - request.started_ns)
         if not (<SourceConn>request.client).frames_replies:     # a client, not a peer or this node itself
             time_command(self.path.slab, request.command, self.path.now_ns - request.started_ns)

@@ -6,5 +6,5 @@ class Budgets:
 
     def relieve_pressure(self) -> int:
         """Pause, resume or close clients according to the buffered bytes, and return that number."""
-    def figures(self) -> dict[str, int]:
+    def statistics(self) -> dict[str, int]:
         """Gauges measured now, by the names of ipc.counter_table."""

@@ -9,10 +9,10 @@ from dynomite_mp.protocol.buffer cimport buf_len
 from dynomite_mp.workers.io.path.client_conn cimport ClientConn
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_in_conn cimport PeerInConn
-from dynomite_mp.workers.io.path.source_conn cimport source_figures
+from dynomite_mp.workers.io.path.source_conn cimport source_statistics
 from dynomite_mp.workers.io.path.write_order cimport WriteOrder
 from dynomite_mp.workers.links.hooks cimport PAUSE_PRESSURE, DataPath
-from dynomite_mp.workers.links.target_conn cimport queue_figures
+from dynomite_mp.workers.links.target_conn cimport queue_statistics
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -52,7 +52,7 @@ cdef class Budgets:
             largest.close_now(0)
         return total
 
-    def figures(self):
+    def statistics(self):
         """Measure the gauges, return them by counter name, and record the queue lengths in the histograms."""
         cells = {
             "process_budget_used_bytes": self.path.buffered_bytes(), "datastore_budget_used_bytes": 0,
@@ -60,21 +60,21 @@ cdef class Budgets:
         }
         for g, name in enumerate(("resp2", "resp3")):
             places = slice(g * self.owners.datastore_count, (g + 1) * self.owners.datastore_count)
-            figures = queue_figures(self.owners.datastores[places], self.path.slab,
+            used = queue_statistics(self.owners.datastores[places], self.path.slab,
                                     self.path.cells.in_queue, self.path.cells.out_queue)
             cells.update(zip((f"in_queue:{name}", f"in_queue_bytes:{name}",
-                              f"out_queue:{name}", f"out_queue_bytes:{name}"), figures))
-            cells["datastore_budget_used_bytes"] += figures[1] + figures[3]
-        figures = queue_figures(self.owners.peers + self.owners.primary_peers, self.path.slab,
+                              f"out_queue:{name}", f"out_queue_bytes:{name}"), used))
+            cells["datastore_budget_used_bytes"] += used[1] + used[3]
+        used = queue_statistics(self.owners.peers + self.owners.primary_peers, self.path.slab,
                                 self.path.cells.peer_in_length, self.path.cells.peer_out_length)
-        cells.update(zip(("peer_in_queue", "peer_in_queue_bytes", "peer_out_queue", "peer_out_queue_bytes"), figures))
+        cells.update(zip(("peer_in_queue", "peer_in_queue_bytes", "peer_out_queue", "peer_out_queue_bytes"), used))
         sources = self.path.connections()
-        figures = source_figures([item for item in sources if isinstance(item, ClientConn)],
+        used = source_statistics([item for item in sources if isinstance(item, ClientConn)],
                                  self.path.slab, self.path.cells.client_queue)
         cells.update(zip(("client_requests_in_flight", "client_in_queue_bytes", "client_out_queue_bytes",
-                          "client_paused"), figures))
-        figures = source_figures([item for item in sources if isinstance(item, PeerInConn)],
+                          "client_paused"), used))
+        used = source_statistics([item for item in sources if isinstance(item, PeerInConn)],
                                  self.path.slab, self.path.cells.dnode_queue)
         cells.update(zip(("dnode_client_in_queue", "dnode_client_in_queue_bytes", "dnode_client_out_queue_bytes"),
-                         figures))
+                         used))
         return cells

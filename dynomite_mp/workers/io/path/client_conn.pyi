@@ -20,6 +20,6 @@ class ClientConn(SourceConn):
     @property
     def awaits_leader(self) -> bool:
         """Whether an unanswered request needs the reply of a leader, and none may serve a blocked client."""
-    def figures(self) -> tuple[int, int, int, int, int, int]:
+    def statistics(self) -> tuple[int, int, int, int, int, int]:
         """Return the fd, age and idle time in seconds, unanswered bytes, free input bytes and output capacity."""
     def close(self) -> None: ...

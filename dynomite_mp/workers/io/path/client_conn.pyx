@@ -160,7 +160,7 @@ cdef class ClientConn(SourceConn):
     def awaits_leader(self):
         return self.waking_tail <= self.queue.head < self.awaited_tail
 
-    def figures(self):
+    def statistics(self):
         cdef uint64_t now_ns = monotonic_ns()
         return (self.fd, (now_ns - self.opened_ns) // 1000000000, (now_ns - self.fed_ns) // 1000000000,
                 buf_len(&self.inbuf) + self.in_flight_bytes, self.inbuf.cap - buf_len(&self.inbuf), self.outbuf.cap)

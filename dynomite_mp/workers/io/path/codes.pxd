@@ -21,8 +21,8 @@ cdef uint16_t E_PEER_DOWN
 cdef uint16_t E_PEER_LOST
 cdef uint16_t E_PEER_TIMEOUT
 cdef uint16_t E_SEVERAL_NODES
-cdef uint16_t E_SHARD_LOST
-cdef uint16_t E_SHARD_TIMEOUT
+cdef uint16_t E_WORKER_LOST
+cdef uint16_t E_WORKER_TIMEOUT
 cdef uint16_t E_SPILL_FAILED
 cdef uint16_t E_STATE
 cdef uint16_t E_TAKES_LESS

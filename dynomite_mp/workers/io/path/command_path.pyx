@@ -334,7 +334,7 @@ cdef class CommandPath:
     def group_of(self, bytes key):
         cdef uint32_t token = 0
         self.owners.token(key, len(key), &token)
-        return self.owners.table.signature(token, True) * self.owners.shard_count + self.owners.shard_of(token)
+        return self.owners.table.signature(token, True) * self.owners.worker_count + self.owners.worker_of(token)
 
     def leads(self, bytes key):
         cdef uint32_t token = 0
@@ -349,7 +349,7 @@ cdef class CommandPath:
 
     @property
     def is_first_worker(self):
-        return self.owners.shard_index == 0
+        return self.owners.worker_index == 0
 
     def lagging(self, uint64_t ago_ns):
         cdef uint64_t now_ns = self.path.read_clock()
@@ -397,7 +397,7 @@ cdef class CommandPath:
     cdef object asked_by(self, const Request* request):
         if request != NULL and request.parent != NULL:
             request = request.parent
-        if request == NULL or request.state != REQUEST_WAITING or request.client == NULL or request.shard:
+        if request == NULL or request.state != REQUEST_WAITING or request.client == NULL or request.worker:
             return None
         return self.session_behind(<object>request.client)
 

@@ -24,7 +24,7 @@ cdef class CompatHooks:
     cdef int admit_write(self, uint32_t flags) noexcept
     cdef const char* rewrite(self, const char* p, RequestScan* scan, const CommandRow* row, uint32_t flags,
                              RequestScan* rewritten) except? NULL
-    cdef void stamp(self, Request* request, const char* p, size_t n) noexcept
+    cdef void timestamp(self, Request* request, const char* p, size_t n) noexcept
     cdef bint is_superseded(self, Request* request, const char* p, size_t n) except -1
     cdef int write_answered(self, Request* request, TargetConn conn, int rack, int what, int fate,
                             const char* p, size_t n) except -1

@@ -60,7 +60,7 @@ cdef class CompatHooks:
         """Return the write that replaces an admitted one, valid until the next call, or NULL."""
         return NULL
 
-    cdef void stamp(self, Request* request, const char* p, size_t n) noexcept:
+    cdef void timestamp(self, Request* request, const char* p, size_t n) noexcept:
         """Give a timestamp to a write that only this node's datastore executes."""
 
     cdef bint is_superseded(self, Request* request, const char* p, size_t n) except -1:
@@ -118,7 +118,7 @@ cdef class CompatHooks:
     # ---- turns
 
     cdef void end_turn(self) noexcept:
-        """Publish what this turn has queued for the replication process."""
+        """Commit what this turn has queued for the replication process."""
 
     cdef bint tick(self) except -1:
         """Check the deadlines. Return whether another tick is needed."""

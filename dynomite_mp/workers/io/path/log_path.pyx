@@ -223,8 +223,9 @@ cdef class LogPath:
             return False
         # The first io worker may divide this turn's requests, which matters unless all of them are overwrites.
         cdef uint64_t before_ns = self.path.now_ns + (source.awaited_tail > source.queue.head)
-        if place.shard != self.owners.shard_index and self.owners.is_logged and row.conflict == CONFLICT_OVERWRITE and (
-                (place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_ONE
+        if place.worker != self.owners.worker_index and self.owners.is_logged and (
+                row.conflict == CONFLICT_OVERWRITE
+                and (place.flags & WITH_LEVEL) >> LEVEL_SHIFT == LEVEL_ONE
                 and follows_write(source, before_ns, place.token, place.has_several)):
             return False                            # the first io worker cannot tell this one's clients apart
         if needs_leader and may_go:
@@ -430,7 +431,7 @@ cdef class LogPath:
 
     cdef int tell_late(self, bytes asked, Request* part) except -1:
         cdef Request* request = part if part.parent == NULL else part.parent
-        cdef bint has_source = request.state == REQUEST_WAITING and request.client != NULL and not request.shard
+        cdef bint has_source = request.state == REQUEST_WAITING and request.client != NULL and not request.worker
         self.late_left -= 1
         self.on_late(asked, <object>request.client if has_source else None, self.path.now_ns - part.started_ns)
 

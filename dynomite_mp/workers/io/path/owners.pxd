@@ -10,8 +10,8 @@ from dynomite_mp.workers.links.target_conn cimport TargetConn
 
 @cython.final
 cdef class Owners:
-    cdef uint32_t shard_index       # this io worker's number
-    cdef uint32_t shard_count
+    cdef uint32_t worker_index       # this io worker's number
+    cdef uint32_t worker_count
     cdef RouteTable table
     cdef public CompatHooks compat
     cdef int hash_kind
@@ -33,14 +33,14 @@ cdef class Owners:
     cdef public object may_hang     # whether a request can keep a datastore busy for long; None: none can
     cdef uint64_t reads_elsewhere   # how many reads have gone to other racks
 
-    cdef inline uint32_t shard_of(self, uint32_t token) noexcept:
+    cdef inline uint32_t worker_of(self, uint32_t token) noexcept:
         # The io worker that serves a token. With replicas it is the first, which keeps one order for all writes.
         # Mixed first: short hashes (crc32 has 15 bits) must spread over the workers too.
-        if self.shard_count == 1:
-            return self.shard_index
+        if self.worker_count == 1:
+            return self.worker_index
         if self.is_logged or self.table.has_replicas:
             return 0
-        return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.shard_count) >> 32)
+        return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.worker_count) >> 32)
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept
     cdef bytes address_of(self, TargetConn conn)

@@ -25,9 +25,9 @@ from dynomite_mp.membership.token import hash_kind
 
 
 cdef class Owners:
-    def __cinit__(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections):
-        self.shard_index = shard_index
-        self.shard_count = shard_count
+    def __cinit__(self, uint32_t worker_index, uint32_t worker_count, uint32_t datastore_connections):
+        self.worker_index = worker_index
+        self.worker_count = worker_count
         self.datastore_count = datastore_connections
         self.datastores = [None] * (GROUPS * datastore_connections)
         self.compat = CompatHooks()

@@ -22,7 +22,7 @@ from dynomite_mp.protocol.buffer cimport buf_append, buf_consume, buf_len, buf_p
 from dynomite_mp.protocol.dnode.header cimport (
     BATCH_STEP, DNODE_BATCH, DNODE_ENCRYPTED, DNODE_GOSSIP_SYN, DNODE_HEADER_MOST, DNODE_LOG, DNODE_REQ,
     DNODE_REQ_FORWARD, DNODE_RES, DNODE_VERSION_BATCHES, DNODE_VERSION_C, DNODE_VERSION_LOG, DNODE_VERSION_NEWEST,
-    DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_STAMP, Extension,
+    DNODE_VERSION_OURS, EXTENSION_MOST, EXTENSION_ORIGIN, EXTENSION_RUN_MOST, EXTENSION_TIMESTAMP, Extension,
     decode_extension, dnode_payload_is_exact, dnode_scan_reset, encode_dnode, next_dnode, step_len, take_step,
 )
 from dynomite_mp.protocol.frames cimport FRAME_ERROR, FRAME_MORE, FRAME_OK, request_scan_reset
@@ -246,7 +246,8 @@ cdef class PeerInConn(SourceConn):
         """Consume the header of a batch, which leaves its first write at the head of the input."""
         if (self.head.type != DNODE_REQ or self.head.payload_len == 0 or self.head.flags & DNODE_ENCRYPTED
                 or not decode_extension(buf_ptr(&self.inbuf) + self.head.data_off, self.head.data_len, &self.batch)
-                or self.batch.fields & (EXTENSION_STAMP | EXTENSION_ORIGIN) != EXTENSION_STAMP | EXTENSION_ORIGIN):
+                or self.batch.fields & (EXTENSION_TIMESTAMP | EXTENSION_ORIGIN)
+                != EXTENSION_TIMESTAMP | EXTENSION_ORIGIN):
             return BROKEN
         self.version_seen = self.head.version
         self.batch_left = self.head.payload_len

@@ -12,7 +12,7 @@ from dynomite_mp.workers.io.path.owners cimport Owners
 cdef enum:
     SPLIT = -1                      # place(): the keys have several owners and the command can be split
 
-    # The flags that accompany a request; also those of a SHARD_REQUEST
+    # The flags that accompany a request; also those of a WORKER_REQUEST
     WITH_TYPES = 1
     WITH_LEVEL = 6                  # consistency, two bits
     LEVEL_SHIFT = 1
@@ -24,7 +24,7 @@ cdef enum:
 
 
 cdef struct Place:                  # of a request: who serves its keys
-    uint32_t shard                  # io worker
+    uint32_t worker                 # io worker
     uint32_t token
     uint32_t flags                  # WITH_*: protocol, level, who asked
     bint is_wide                    # several keys
@@ -33,9 +33,9 @@ cdef struct Place:                  # of a request: who serves its keys
     uint8_t conflict                # class of a write
 
 
-cdef inline void place_init(Place* place, uint32_t shard, uint32_t flags) noexcept nogil:
+cdef inline void place_init(Place* place, uint32_t worker, uint32_t flags) noexcept nogil:
     memset(place, 0, sizeof(Place))
-    place.shard = shard
+    place.worker = worker
     place.flags = flags
 
 

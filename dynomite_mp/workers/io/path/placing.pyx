@@ -1,8 +1,8 @@
 """Finds the io worker and the owners that serve a request's keys, and decides whether the request must be split.
 
-This step comes between parsing and routing. It computes the token of the first key, the io worker of its shard, and the
-conflict class of a write. Keys may travel together if one io worker serves them and they have the same owners in every
-rack. This module neither sends nor splits requests.
+This step comes between parsing and routing. It computes the token of the first key, the io worker that serves it, and
+the conflict class of a write. Keys may travel together if one io worker serves them and they have the same owners in
+every rack. This module neither sends nor splits requests.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -27,7 +27,7 @@ cdef class Placing:
         free(self.groups)
 
     cdef int place(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place) except -2:
-        """Set the token of the first key and the io worker of its shard. Return 0, SPLIT, or an error code.
+        """Set the token of the first key and the io worker that serves it. Return 0, SPLIT, or an error code.
 
         Keys may travel together if one io worker serves them and they have the same owners in every rack. After SPLIT,
         groups[:group_count] has a number for each key, and keys with equal numbers may travel together.
@@ -50,14 +50,14 @@ cdef class Placing:
         if not self.owners.token(p + key.off, key.len, &place.token):
             place.is_unowned = True
             place.flags |= WITH_LOCAL_ONLY          # an empty hash tag stays at this node, as in Netflix Dynomite
-        place.shard = self.owners.shard_of(place.token)
+        place.worker = self.owners.worker_of(place.token)
         if row.access == ACCESS_WRITE and (self.owners.is_logged or self.owners.compat.orders_writes()) and not (
                 place.flags & (WITH_LOCAL_ONLY | WITH_FORWARD)):
             place.conflict = CONFLICT_LEADER          # a client's reads of the key wait for it, and it waits for them
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
         if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1
-                and self.owners.table.is_node_rack and self.owners.shard_count == 1 and not is_each):
+                and self.owners.table.is_node_rack and self.owners.worker_count == 1 and not is_each):
             place.is_wide = place.has_several = scan.argc > 2   # all keys have the same owners: none is hashed
             return 0
         return self.place_each(p, scan, row, place, is_each)
@@ -76,7 +76,8 @@ cdef class Placing:
         while self.protocol.walk_key(&walk, &key, &index):
             self.owners.token(p + key.off, key.len, &token)
             place.has_several = place.has_several or token != place.token
-            group = self.owners.table.signature(token, is_each) * self.owners.shard_count + self.owners.shard_of(token)
+            group = (self.owners.table.signature(token, is_each) * self.owners.worker_count
+                     + self.owners.worker_of(token))
             if not self.add_group(group):
                 return E_NO_MEMORY
             is_split = is_split or group != self.groups[0]

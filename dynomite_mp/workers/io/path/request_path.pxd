@@ -14,8 +14,8 @@ from dynomite_mp.workers.io.path.log_path cimport LogPath
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.peer_questions cimport PeerQuestions
 from dynomite_mp.workers.io.path.placing cimport Place, Placing
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
-from dynomite_mp.workers.io.path.shards cimport Shards
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
+from dynomite_mp.workers.io.path.other_workers cimport OtherWorkers
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms
@@ -37,7 +37,7 @@ cdef class RequestPath(DataPath):
     cdef readonly Answers answers
     cdef readonly Targets targets
     cdef readonly LogPath log
-    cdef readonly Shards shards
+    cdef readonly OtherWorkers other_workers
     cdef readonly Placing placing
     cdef readonly Budgets budgets
     cdef readonly StoreForms forms
@@ -49,7 +49,7 @@ cdef class RequestPath(DataPath):
     cdef object on_gossip_text
     cdef readonly int peer_clients  # inbound peer connections open now
 
-    cdef int make_parts(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections) except -1
+    cdef int make_parts(self, uint32_t worker_index, uint32_t worker_count, uint32_t datastore_connections) except -1
     cdef void stop_waiting(self, Conn source) noexcept
     cdef int target_reply(self, Conn target, Slot* slot, const char* p, size_t n, bint is_error) except -1
     cdef int target_expired(self, Conn target, Slot* slot, const char* p, size_t n) except -1
@@ -82,4 +82,4 @@ cdef class RequestPath(DataPath):
     cdef bint awaits_events(self) noexcept
     cdef int before_flush(self) except -1
     cdef int after_flush_turn(self) except -1
-    cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
+    cdef int from_worker(self, WorkerLink link, Request* request, const char* p, size_t n) except -1

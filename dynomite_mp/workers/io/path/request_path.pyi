@@ -8,11 +8,11 @@ from dynomite_mp.workers.io.path.budgets import Budgets
 from dynomite_mp.workers.io.path.client_conn import ClientConn
 from dynomite_mp.workers.io.path.command_path import CommandPath
 from dynomite_mp.workers.io.path.log_path import LogPath
+from dynomite_mp.workers.io.path.other_workers import OtherWorkers
 from dynomite_mp.workers.io.path.owners import Owners
 from dynomite_mp.workers.io.path.peer_in_conn import PeerInConn
 from dynomite_mp.workers.io.path.peer_questions import PeerQuestions
 from dynomite_mp.workers.io.path.placing import Placing
-from dynomite_mp.workers.io.path.shards import Shards
 from dynomite_mp.workers.io.path.steps import Steps
 from dynomite_mp.workers.io.path.store_forms import StoreForms
 from dynomite_mp.workers.io.path.targets import Targets
@@ -31,7 +31,7 @@ class RequestPath(DataPath):
     command_path: CommandPath
     targets: Targets
     log: LogPath
-    shards: Shards
+    other_workers: OtherWorkers
     placing: Placing
     budgets: Budgets
     questions: PeerQuestions
@@ -44,8 +44,8 @@ class RequestPath(DataPath):
         sessions: Sessions,
         table: RouteTable,
         *,
-        shard_index: int = 0,
-        shard_count: int = 1,
+        worker_index: int = 0,
+        worker_count: int = 1,
         datastore_connections: int = 1,
         gather_bytes: int | None = None,
         data_store: int = 0,

@@ -13,12 +13,12 @@ io.worker listens, connects and applies settings. commands.sessions answers HELL
       | (b) next_request: where it ends, which command              |
       v                                                             |
     handle --(c) not just for its key's owner: command_path        |
-      |      token of the key, shard, group: placing                |
+      |      token of the key, worker, group: placing               |
       v                                                             |
     forward --(d) original bytes appended --------------------------+   request -> tail of SourceConn.queue
       |   |       targets.dispatch                                              -> tail of TargetConn.slots
       |   +--(d') owner is another node: header + the same bytes (PeerOutConn); its replies come back like (f)
-      +--(d") key of another io worker's shard: one record on a ring buffer (ShardLink)
+      +--(d") key of another io worker: one record on a ring buffer (WorkerLink)
                                                                     | (f) recv -> DatastoreConn.inbuf
     ClientConn.outbuf <---(h) in request order------- targets <-----+ (g) next_reply, matched to the head of slots
       | (i) one send per turn
@@ -66,8 +66,8 @@ from dynomite_mp.workers.io.path.placing cimport (
     Place, Placing, place_init,
 )
 from dynomite_mp.workers.io.path.samples cimport count_for_sample, prepare_sample
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
-from dynomite_mp.workers.io.path.shards cimport Shards
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
+from dynomite_mp.workers.io.path.other_workers cimport OtherWorkers
 from dynomite_mp.workers.io.path.source_conn cimport ARGUMENTS_PER_WEIGHT, SourceConn
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.io.path.store_forms cimport StoreForms, Typed
@@ -91,8 +91,8 @@ cdef class PathSteps(Steps):
             return self.path.log.read_next(request, row, p, n, is_first)
         return self.path.owners.compat.read_next(request, row, p, n, is_first)
 
-    cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
-        return self.path.from_shard(link, request, p, n)
+    cdef int from_worker(self, WorkerLink link, Request* request, const char* p, size_t n) except -1:
+        return self.path.from_worker(link, request, p, n)
 
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1:
         if self.path.owners.is_logged:
@@ -107,10 +107,10 @@ cdef class PathSteps(Steps):
 cdef class RequestPath(DataPath):
     """The data plane of one io worker."""
 
-    def __init__(self, schedule_turn, schedule_tick, SlabWriter slab, sessions, table, *, shard_index=0, shard_count=1,
-                 datastore_connections=1, gather_bytes=None, data_store=0):
+    def __init__(self, schedule_turn, schedule_tick, SlabWriter slab, sessions, table, *, worker_index=0,
+                 worker_count=1, datastore_connections=1, gather_bytes=None, data_store=0):
         super().__init__(schedule_turn, schedule_tick, slab, sessions, data_store)
-        self.make_parts(shard_index, shard_count, datastore_connections)
+        self.make_parts(worker_index, worker_count, datastore_connections)
         if gather_bytes is not None:
             self.gather_bytes = gather_bytes
         self.set_table(table, 1, ())
@@ -121,16 +121,16 @@ cdef class RequestPath(DataPath):
     def __dealloc__(self):
         buf_free(&self.inline_array)
 
-    cdef int make_parts(self, uint32_t shard_index, uint32_t shard_count, uint32_t datastore_connections) except -1:
+    cdef int make_parts(self, uint32_t worker_index, uint32_t worker_count, uint32_t datastore_connections) except -1:
         """Create the parts of the path. Each holds references to the earlier ones (steps)."""
         self.steps = PathSteps()
         self.order = WriteOrder()
-        self.owners = Owners(shard_index, shard_count, datastore_connections)
+        self.owners = Owners(worker_index, worker_count, datastore_connections)
         self.answers = Answers(self, self.order)
         self.forms = StoreForms(self, self.owners)
         self.targets = Targets(self, self.steps, self.order, self.owners, self.answers, self.forms)
         self.log = LogPath(self, self.owners, self.answers, self.targets)
-        self.shards = Shards(self, self.steps, self.owners, self.answers)
+        self.other_workers = OtherWorkers(self, self.steps, self.owners, self.answers)
         self.placing = Placing(self, self.owners)
         self.budgets = Budgets(self, self.order, self.owners)
         self.questions = PeerQuestions(self, self.answers)
@@ -265,7 +265,7 @@ cdef class RequestPath(DataPath):
     @cython.final
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1:
-        """Hand the original bytes to the owners of the key, or to the io worker that owns its shard."""
+        """Hand the original bytes to the owners of the key, or to the io worker that serves it."""
         cdef Place place
         cdef int code, taken
         cdef Request* request
@@ -283,7 +283,7 @@ cdef class RequestPath(DataPath):
             instead = self.owners.compat.rewrite(p, scan, row, flags, &rewritten)
             if instead != NULL:
                 p, scan = instead, &rewritten
-        place_init(&place, self.owners.shard_index, flags)
+        place_init(&place, self.owners.worker_index, flags)
         code = self.placing.place(p, scan, row, &place) if row.key_kind != KEYS_NONE else 0
         if code > 0:
             return self.answers.refuse(source, <uint16_t>code)
@@ -308,7 +308,7 @@ cdef class RequestPath(DataPath):
             source.queue.tail -= 1
             request_release(request)
             return self.answers.hold(source, order_bucket(place.token),
-                                     row.access == ACCESS_WRITE and place.shard == self.owners.shard_index)
+                                     row.access == ACCESS_WRITE and place.worker == self.owners.worker_index)
         if place.conflict == CONFLICT_LEADER:
             self.log.note_order(source, row, &place, code == SPLIT, p, scan.pos)
         self.count_request(row, scan.pos)
@@ -340,7 +340,7 @@ cdef class RequestPath(DataPath):
     @cython.final
     cdef int send_on(self, Request* request, const CommandRow* row, const Place* place,
                      const char* p, size_t n) except -1:
-        """Send a request to its key's owners, or to the io worker of its shard. Return TAKEN, HOLD or REFUSED."""
+        """Send a request to its key's owners, or to the io worker that serves it. Return TAKEN, HOLD or REFUSED."""
         request.token = place.token
         request.is_wide = place.is_wide
         request.group = place.flags & WITH_TYPES
@@ -353,8 +353,8 @@ cdef class RequestPath(DataPath):
         request.conflict = place.conflict
         if self.owners.compat.incoming != NULL:
             self.owners.compat.adopt(request)
-        if place.shard != self.owners.shard_index:
-            return self.shards.send(request, place, p, n)
+        if place.worker != self.owners.worker_index:
+            return self.other_workers.send(request, place, p, n)
         if not (self.owners.table.is_node_rack or request.is_local_only or row.key_kind == KEYS_NONE) and (
                 self.owners.table.owner(self.owners.table.my_rack, place.token) != self.owners.table.local_node):
             self.slab.add(self.cells.forwarded, 1)
@@ -395,7 +395,7 @@ cdef class RequestPath(DataPath):
             fragments.part(i, &q, &n)
             memset(&inner, 0, sizeof(RequestScan))
             self.protocol.next_request(q, n, &inner)
-            place_init(&place, self.owners.shard_index, flags)
+            place_init(&place, self.owners.worker_index, flags)
             place.is_wide = True
             self.placing.place(q, &inner, row, &place)
             self.send_on(part, row, &place, q, n)
@@ -464,8 +464,8 @@ cdef class RequestPath(DataPath):
         return store.fd if self.owners.datastore_count == 1 and store is not None and store.owes_line() else -1
 
     cdef int before_flush(self) except -1:
-        if self.shards.is_open:
-            self.shards.serve()
+        if self.other_workers.is_open:
+            self.other_workers.serve()
         if self.answers.held:
             self.answers.rerun_held()
         while self.log.is_due:
@@ -477,12 +477,12 @@ cdef class RequestPath(DataPath):
         return 0
 
     cdef int after_flush_turn(self) except -1:
-        if self.owners.shard_count > 1:
-            self.shards.ring_doorbells()
+        if self.owners.worker_count > 1:
+            self.other_workers.ring_doorbells()
         self.owners.compat.end_turn()
         return 0
 
-    cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
+    cdef int from_worker(self, WorkerLink link, Request* request, const char* p, size_t n) except -1:
         """Handle a request that another io worker has read. Its reply goes back over the ring buffer."""
         cdef RequestScan scan
         cdef CommandRow* row
@@ -497,9 +497,9 @@ cdef class RequestPath(DataPath):
         request.started_ns = self.now_ns
         request.command = row.id
         request.klass = row.klass
-        place_init(&place, self.owners.shard_index, link.flags)
+        place_init(&place, self.owners.worker_index, link.flags)
         code = self.placing.place(p, &scan, row, &place)
-        place.shard = self.owners.shard_index
+        place.worker = self.owners.worker_index
         if self.answers.gate and row.key_kind != KEYS_NONE and not place.flags & WITH_LOCAL_ONLY:
             if self.answers.gate < 0:
                 return HOLD
@@ -517,7 +517,7 @@ cdef class RequestPath(DataPath):
         else:
             taken = self.send_on(request, row, &place, p, n)
         if taken != HOLD:
-            self.slab.add(self.cells.shard_received, 1)
+            self.slab.add(self.cells.worker_received, 1)
             request_release(request)                # only the references of slots, if any, remain
         return taken
 
@@ -547,17 +547,17 @@ cdef class RequestPath(DataPath):
                     self.slab.add(self.cells.peer_ejects, 1)
                     self.targets.target_silent(peer)
         is_awaited = self.owners.compat.tick()
-        if (self.owners.shard_count > 1 and not (self.owners.is_logged or self.owners.table.has_replicas)
+        if (self.owners.worker_count > 1 and not (self.owners.is_logged or self.owners.table.has_replicas)
                 and self.now_ns >= self.awake_ns + self.owners.peer_silence_ns):
-            self.shards.read_here()
+            self.other_workers.read_here()
         if self.now_ns >= self.awake_ns + self.timeout_ns:  # deadlines restart after a pause of this process
-            self.shards.expire()
+            self.other_workers.expire()
         if self.lingering:
             for client in self.lingering:
                 if client.fd >= 0 and self.now_ns > client.linger_until_ns:
                     client.close_now(0)
             self.lingering = [c for c in self.lingering if (<ClientConn>c).fd >= 0]
-        if self.answers.held or self.owners.shard_count > 1:
+        if self.answers.held or self.owners.worker_count > 1:
             self.want_turn()
         self.ticking = bool(self.log.tick() or self.in_flight or self.answers.held or self.lingering or is_awaited)
         return self.ticking

@@ -65,5 +65,5 @@ cdef class SourceConn(Conn):
     cdef int detach_requests(self) except -1
 
 
-cdef tuple source_figures(list conns, SlabWriter slab, int queue_length)
+cdef tuple source_statistics(list conns, SlabWriter slab, int queue_length)
 cdef void detach_all(RequestQueue* queue) noexcept

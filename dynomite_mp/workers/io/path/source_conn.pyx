@@ -235,7 +235,7 @@ cdef class SourceConn(Conn):
         return 0
 
 
-cdef tuple source_figures(list conns, SlabWriter slab, int queue_length):
+cdef tuple source_statistics(list conns, SlabWriter slab, int queue_length):
     """Return (unanswered requests, their bytes, reply bytes, paused connections), summed over the connections.
 
     Each connection's queue length is recorded in the histogram.

@@ -3,7 +3,7 @@ from libc.stdint cimport uint32_t
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
 from dynomite_mp.protocol.frames cimport RequestScan
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
 from dynomite_mp.workers.links.request cimport Request
 
@@ -21,7 +21,7 @@ cdef enum:
 
 cdef class Steps:
     cdef int read_next(self, Request* request, const CommandRow* row, const char* p, size_t n, bint is_first) except -1
-    cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1
+    cdef int from_worker(self, WorkerLink link, Request* request, const char* p, size_t n) except -1
     cdef int begin_anew(self, Request* request, const CommandRow* row, const char* p, size_t n) except -1
     cdef int forward(self, SourceConn source, const char* p, RequestScan* scan, const CommandRow* row,
                      uint32_t flags) except -1

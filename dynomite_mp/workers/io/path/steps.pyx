@@ -8,7 +8,7 @@ the calls.
 """
 
 from dynomite_mp.protocol.command_lookup cimport CommandRow
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
 from dynomite_mp.workers.links.request cimport Request
 
 
@@ -17,7 +17,7 @@ cdef class Steps:
         """Send a read to the next rack."""
         raise NotImplementedError
 
-    cdef int from_shard(self, ShardLink link, Request* request, const char* p, size_t n) except -1:
+    cdef int from_worker(self, WorkerLink link, Request* request, const char* p, size_t n) except -1:
         """Handle a request that another io worker has read. Return TAKEN, REFUSED or HOLD."""
         raise NotImplementedError
 

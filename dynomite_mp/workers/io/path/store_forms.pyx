@@ -133,7 +133,7 @@ cdef class StoreForms:
             self.owners.token(key, len(key), &token)
             if self.owners.table.signature(token, True) != owners:
                 self.execution.strayed(done, key)
-            elif self.owners.shard_of(token) == self.owners.shard_index:
+            elif self.owners.worker_of(token) == self.owners.worker_index:
                 written.append(key)
                 if key in self.awaited:
                     self.execution.changed(key)

@@ -77,7 +77,7 @@ cdef class Targets:
             if not request.is_local_only:
                 request.is_forced = True            # it asks about this node, and not for a key
             if request.is_write and self.owners.table.has_replicas and row.key_kind != KEYS_NONE:
-                self.owners.compat.stamp(request, p, n)
+                self.owners.compat.timestamp(request, p, n)
             taken = self.to_datastore(request, self.owners.table.my_rack, row, p, n, request.parent == NULL)
             if taken == DOWN:
                 request.reply_marks |= EXTENSION_NOT_EXECUTED
@@ -151,7 +151,7 @@ cdef class Targets:
         return self.to_peer(request, node, rack, row, p, n, may_hold)
 
     cdef int unreachable(self, Request* request, TargetConn conn, uint16_t code) except -1:
-        """A silent target gets no request. Its next reply, or its answer to a probe, shows that it is alive."""
+        """An unresponsive target gets no request. Its next reply, or its answer to a probe, shows that it is alive."""
         if conn is not None:
             conn.probe_now_and_then()
         request.error_code = code
@@ -178,7 +178,7 @@ cdef class Targets:
             return HOLD
         if n > self.values.largest and self.values.is_too_large(p, n):
             return self.refuse_large(request, rack)
-        if request.stamp and self.owners.compat.is_superseded(request, p, n):
+        if request.timestamp and self.owners.compat.is_superseded(request, p, n):
             self.path.slab.add(self.path.cells.skipped_writes, 1)
             self.outcome(request, rack, OUT_GOOD, self.protocol.ok, self.protocol.ok_len, NULL, 0)
             return TAKEN
@@ -250,7 +250,7 @@ cdef class Targets:
             request.error_code = E_PEER_TIMEOUT
             self.path.slab.add(self.path.cells.peer_dropped, 1)
             return DOWN
-        if request.stamp and conn.is_ours:
+        if request.timestamp and conn.is_ours:
             slot = conn.enqueue_write(request, p, n)
         elif conn.is_ours and (request.group == GROUP_TYPED or request.mode == PLAN_TO_PRIMARY or request.is_forced):
             slot = conn.enqueue_frame(head, DNODE_REQ, data, describe_unstamped(request, data), p, n)
@@ -300,7 +300,7 @@ cdef class Targets:
         elif request.group == GROUP_TYPED and n and p[0] != c"+" and p[0] != c":" and answers_without_types(conn):
             shaped = self.owners.compat.with_types(request.command, asked[:asked_len], p[:n])
             p, n = shaped, len(shaped)
-        if request.stamp:
+        if request.timestamp:
             self.owners.compat.write_answered(request, conn, slot.rack, what, fate, asked, asked_len)
         self.outcome(request, slot.rack, what, p, n, asked, asked_len)
         request_release(request)

@@ -162,7 +162,7 @@ class Relay:
             awaited -= {one for one in awaited & local.keys() if is_over or local[one] in self._ended_workers()}
 
     def _is_down(self, way: Way) -> bool:
-        """Either sign alone is not enough: a busy node may be silent, and a running one may lose a connection."""
+        """Either sign alone is not enough: a busy node may be unresponsive, and a running one may lose a connection."""
         return way.place in self._unreachable and self._calls.has_failed(*way.connection)
 
     def heard(self, number: int, answer: bytes) -> None:

@@ -21,7 +21,7 @@ import msgpack  # type: ignore[import-untyped]
 
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges, are_equal, judge
-from dynomite_mp.workers.calls.peer_calls import CNodeError, UnknownVerbError
+from dynomite_mp.workers.calls.peer_calls import NetflixNodeError, UnknownVerbError
 from dynomite_mp.workers.replication.repair.key_trees import BEING_FILLED, KeyTrees
 
 log = logging.getLogger("dynomite_mp.replication")
@@ -114,12 +114,12 @@ class KeyRepair:
                 await asyncio.sleep(self._settle_s)
             seen = {key: self._as_lost(states) for key, states in (await self._ask(suspects)).items()}
             now = {key: states for key, states in seen.items() if not are_equal(states.values())}
-            await self._mend({key: states for key, states in now.items() if states == before.get(key)})
+            await self._repair_keys({key: states for key, states in now.items() if states == before.get(key)})
             before = {key: states for key, states in now.items() if states != before.get(key)}
             suspects = list(before)
             if not suspects:
                 return
-        await self._mend(before, are_changing=True)
+        await self._repair_keys(before, are_changing=True)
 
     def _as_lost(self, states: States) -> States:
         """A datastore that evicts reports every missing key as evicted. If it has missed writes, it gets them all."""
@@ -128,7 +128,7 @@ class KeyRepair:
             for address, state in states.items()
         }
 
-    async def _mend(self, different: Mapping[bytes, States], *, are_changing: bool = False) -> None:
+    async def _repair_keys(self, different: Mapping[bytes, States], *, are_changing: bool = False) -> None:
         are_apart = await self._are_apart({address for states in different.values() for address in states})
         groups: dict[tuple[str, tuple[str, ...]], list[bytes]] = {}  # by the stale replica and its sources
         for key, all_states in different.items():
@@ -227,7 +227,7 @@ class KeyRepair:
         except DynomiteError as problem:
             self.found.left_out[address] = str(problem)
             is_filled = BEING_FILLED in str(problem)
-            if not isinstance(problem, CNodeError):
+            if not isinstance(problem, NetflixNodeError):
                 self.found.silent.add(address)
             log.log(logging.DEBUG if is_filled else logging.WARNING, "comparison with %s: %s", address, problem)
             if forever:

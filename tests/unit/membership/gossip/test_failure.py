@@ -27,7 +27,7 @@ def test_larger_clusters_give_more_time(members, expected):
 
 
 @pytest.mark.parametrize(("members", "expected"), [(0, 0), (1, 4), (9, 4), (10, 8), (99, 8), (100, 12)])
-def test_news_is_told_a_number_of_times_that_grows_slowly(members, expected):
+def test_an_update_is_told_a_number_of_times_that_grows_slowly(members, expected):
     assert retransmissions(LAN, members) == expected
 
 

@@ -1,4 +1,4 @@
-"""C nodes and silent seeds: where they come from, when they are shown, what is told to C nodes."""
+"""Netflix Dynomite nodes and unresponsive seeds: where they come from, when they are shown, what they are told."""
 
 from random import Random
 
@@ -42,8 +42,8 @@ def update_of(number: int, *, rack: str, token: int, liveness=Liveness.ALIVE, in
     return Update(number, 1, incarnation, liveness, NodeState.NORMAL, incarnation, profile=profile)
 
 
-def tell(membership: Membership, *news: Update):
-    data = Writer(99).encode(Kind.RUMOURS, 0, [], [item.encode() for item in news])
+def tell(membership: Membership, *updates: Update):
+    data = Writer(99).encode(Kind.RUMOURS, 0, [], [item.encode() for item in updates])
     return membership.step(0, ("10.0.0.99", 8101), data)
 
 
@@ -183,7 +183,7 @@ def test_text_goes_to_c_nodes_that_can_be_reached():
     assert membership.c_peers() == [("10.0.0.2", 8101)]
 
 
-def test_news_of_c_nodes_travel_among_our_own():
+def test_updates_of_netflix_nodes_travel_among_our_own():
     first, second = node(), node(number=2)
     first.take_guest_records(0, *parse(f"dc1$r3$7,{WALL_S},4,10.0.0.7"))
     tell(first, update_of(2, rack="r1", token=2))

@@ -37,16 +37,18 @@ def joined(number: int = 1, others: int = 0, **more) -> Membership:
     node = alone(number, **more)
     node.start(0)
     for other in range(number + 1, number + 1 + others):
-        tell(node, other, news_of(other))
+        tell(node, other, update_of(other))
     return node
 
 
-def news_of(number: int, **changes) -> Update:
+def update_of(number: int, **changes) -> Update:
     return replace(Update(number, 1, 1, Liveness.ALIVE, NodeState.NORMAL, 1, profile=profile(number)), **changes)
 
 
-def tell(node: Membership, sender: int, *news: Update, at_ms: int = 0, kind: Kind = Kind.RUMOURS, body=()) -> Outputs:
-    data = Writer(sender).encode(kind, 0, body, [item.encode() for item in news])
+def tell(
+    node: Membership, sender: int, *updates: Update, at_ms: int = 0, kind: Kind = Kind.RUMOURS, body=()
+) -> Outputs:
+    data = Writer(sender).encode(kind, 0, body, [item.encode() for item in updates])
     return node.step(at_ms, (f"10.0.0.{sender}", 8101), data)
 
 
@@ -209,10 +211,10 @@ def test_no_bytes_of_a_packet_do_harm():
 
 def test_a_packet_without_the_key_is_dropped():
     node = joined(key=KEY)
-    assert not tell(node, 2, news_of(2)).packets
+    assert not tell(node, 2, update_of(2)).packets
     assert node.stats.bad_signatures == 1
     assert not node.view.members
-    data = Writer(2, KEY).encode(Kind.RUMOURS, 0, [], [news_of(2).encode()])
+    data = Writer(2, KEY).encode(Kind.RUMOURS, 0, [], [update_of(2).encode()])
     node.step(0, ("10.0.0.2", 8101), data)
     assert list(node.view.members) == [2]
 
@@ -243,7 +245,7 @@ def test_an_accused_node_protests_with_a_higher_incarnation():
 
 def test_an_accused_member_is_told_with_the_next_packet():
     node = joined(others=2)
-    tell(node, 2, news_of(3, liveness=Liveness.SUSPECT, by=2, profile=None))
+    tell(node, 2, update_of(3, liveness=Liveness.SUSPECT, by=2, profile=None))
     while node.tick(node._wakeup_ms).packets:
         pass
     outputs = tell(node, 3, kind=Kind.PING, body=[1, 1], at_ms=node._now_ms)
@@ -256,7 +258,7 @@ def test_a_suspect_that_says_nothing_is_down_sooner_if_many_suspect_it(accusers,
     """This node's own probe may be one more accuser."""
     node = joined(others=8)
     for accuser in range(3, 3 + accusers):
-        tell(node, accuser, news_of(2, liveness=Liveness.SUSPECT, by=accuser, profile=None))
+        tell(node, accuser, update_of(2, liveness=Liveness.SUSPECT, by=accuser, profile=None))
     outputs = Outputs(next_wakeup_ms=node._wakeup_ms)
     while Happened.DOWN not in happened(outputs):
         answer_all(node, outputs, {2})
@@ -274,7 +276,7 @@ def answer_all(node: Membership, outputs: Outputs, silent: set[int]) -> None:
 
 def test_a_late_wakeup_blames_nobody_else():
     node = joined(others=3)
-    tell(node, 3, news_of(2, liveness=Liveness.SUSPECT, by=3, profile=None))
+    tell(node, 3, update_of(2, liveness=Liveness.SUSPECT, by=3, profile=None))
     suspicion = node.view.members[2].suspicion
     left_ms = suspicion.deadline_ms
     outputs = node.tick(node._wakeup_ms + 20_000)
@@ -286,13 +288,13 @@ def test_a_late_wakeup_blames_nobody_else():
 
 def test_who_answers_this_node_is_not_called_down_by_it():
     node = joined(others=8)
-    tell(node, 3, news_of(2, liveness=Liveness.SUSPECT, by=3, profile=None))
+    tell(node, 3, update_of(2, liveness=Liveness.SUSPECT, by=3, profile=None))
     outputs = Outputs()
     while node._now_ms < 5000:
         answer_all(node, outputs, set())
         outputs = node.tick(node._wakeup_ms)
         assert Happened.DOWN not in happened(outputs)
-    tell(node, 4, news_of(2, liveness=Liveness.DOWN, profile=None), at_ms=node._now_ms)
+    tell(node, 4, update_of(2, liveness=Liveness.DOWN, profile=None), at_ms=node._now_ms)
     assert node.view.members[2].liveness is Liveness.DOWN
 
 
@@ -302,7 +304,7 @@ def test_a_broken_link_is_a_reason_to_ask():
     assert [to for to, _ in sent(outputs, Kind.PING)] == [("10.0.0.3", 8101)]
     assert not node.take_link(0, ("10.0.0.3", 8101), False).packets, "once is enough"
     assert not node.take_link(0, ("10.0.0.2", 8101), True).packets
-    tell(node, 2, news_of(4, liveness=Liveness.DOWN, profile=None))
+    tell(node, 2, update_of(4, liveness=Liveness.DOWN, profile=None))
     outputs = node.take_link(0, ("10.0.0.4", 8101), True)
     assert [to for to, _ in sent(outputs, Kind.PING)] == [("10.0.0.4", 8101)], "it may be back"
 
@@ -319,7 +321,7 @@ def test_a_broken_link_is_a_reason_to_ask():
 )  # fmt: skip
 def test_links_are_secured_as_the_option_says(option, secured):
     node = joined(others=1, secure=option)
-    tell(node, 3, news_of(3, profile=profile(3, rack="r2")), news_of(4, profile=replace(profile(4), dc="dc2")))
+    tell(node, 3, update_of(3, profile=profile(3, rack="r2")), update_of(4, profile=replace(profile(4), dc="dc2")))
     rows = node.snapshot()[1]
     assert [r.host for r in rows if r.secured] == ([r.host for r in rows] if secured is None else secured)
 
@@ -328,9 +330,9 @@ def test_contradictions_are_settled_alike_everywhere():
     node = joined()
     tell(
         node, 2,
-        news_of(2, profile=profile(2, tokens=(10, 20))),
-        news_of(3, profile=profile(3, tokens=(20, 30), claim=1)),
-        news_of(4, profile=replace(profile(4), host="10.0.0.2")),
+        update_of(2, profile=profile(2, tokens=(10, 20))),
+        update_of(3, profile=profile(3, tokens=(20, 30), claim=1)),
+        update_of(4, profile=replace(profile(4), host="10.0.0.2")),
     )  # fmt: skip
     _version, rows, clashes = node.snapshot()
     # The higher claim first, then the higher id: 3, 4, 2. Node 4 has the address, so node 2 is not shown.
@@ -341,5 +343,5 @@ def test_contradictions_are_settled_alike_everywhere():
 
 def test_this_node_is_in_its_topology_even_when_another_has_its_address():
     node = joined()
-    tell(node, 2, news_of(2, profile=replace(profile(2), host="10.0.0.1")))
+    tell(node, 2, update_of(2, profile=replace(profile(2), host="10.0.0.1")))
     assert [row.node_id for row in node.snapshot()[1]] == [1]

@@ -73,7 +73,7 @@ def test_a_gossip_process_that_starts_again_within_a_boot_is_believed():
     assert not cluster.downs
 
 
-def test_states_and_hints_reach_everybody_and_only_news_costs_packets():
+def test_states_and_hints_reach_everybody_and_only_an_update_costs_packets():
     cluster = small(4)
     first, second, *_ = cluster.nodes
     first.take(first.m.set_state(cluster.now_ms, NodeState.WRITES_ONLY))

@@ -37,17 +37,17 @@ KEY = b"secret of this cluster"
 @pytest.mark.parametrize("key", [None, KEY])
 def test_a_packet_survives_the_wire(kind, key):
     rumour = Update(9, 1, 1, Liveness.DOWN, NodeState.NORMAL, 0)
-    data = Writer(5, key, stamp=77).encode(kind, 2**64 - 1, BODIES[kind], [rumour.encode()] * 20)
+    data = Writer(5, key, timestamp=77).encode(kind, 2**64 - 1, BODIES[kind], [rumour.encode()] * 20)
     packet = decode(data, key)
-    assert (packet.kind, packet.sender, packet.fingerprint, packet.stamp) == (kind, 5, 2**64 - 1, 77)
+    assert (packet.kind, packet.sender, packet.fingerprint, packet.timestamp) == (kind, 5, 2**64 - 1, 77)
     assert packet.body == BODIES[kind]
     assert packet.rumours == [msgpack.unpackb(rumour.encode(), strict_map_key=False)] * 20
 
 
 def test_the_bytes_are_those_of_version_1():
     """Nodes of different versions gossip with each other: a change of these bytes is a new version."""
-    news = Update(9, 2, 3, Liveness.DOWN, NodeState.NORMAL, 1, {7: 5}, 4)
-    data = Writer(5, stamp=6).encode(Kind.PING, 1, [77, 2], [news.encode()])
+    update = Update(9, 2, 3, Liveness.DOWN, NodeState.NORMAL, 1, {7: 5}, 4)
+    data = Writer(5, timestamp=6).encode(Kind.PING, 1, [77, 2], [update.encode()])
     assert data.hex() == "444701009601050106924d02919909020302040181070504c0"
 
 
@@ -71,7 +71,7 @@ def test_every_byte_is_signed():
             decode(bytes(changed), KEY)
 
 
-def test_a_cut_packet_is_bad_news():
+def test_a_cut_packet_is_rejected():
     for kind in Kind:
         for key in (None, KEY):
             data = Writer(5, key).encode(
@@ -82,7 +82,7 @@ def test_a_cut_packet_is_bad_news():
                     decode(data[:end], key)
 
 
-def test_another_version_is_bad_news():
+def test_another_version_is_rejected():
     data = bytearray(Writer(5).encode(Kind.PING, 0, [1, 2]))
     data[2] += 1
     with pytest.raises(BadUpdate):
@@ -90,7 +90,7 @@ def test_another_version_is_bad_news():
 
 
 @pytest.mark.parametrize("kind", Kind)
-def test_a_wrong_body_is_bad_news(kind):
+def test_a_wrong_body_is_rejected(kind):
     good = BODIES[kind]
     for at in range(len(good)):
         for value in (None, -1, 2**70 if at else "x", [[]], {"a": 1}, 1.5, True):
@@ -112,13 +112,13 @@ def test_a_wrong_body_is_bad_news(kind):
         b"\xdb\xff\xff\xff\xffx", b"\xd7\xff" + b"\xff" * 8, b"\x96\x01\x05\x00\x00\x90\x90\x00",
     ],
 )  # fmt: skip
-def test_nonsense_is_bad_news(content):
+def test_nonsense_is_rejected(content):
     with pytest.raises(BadUpdate):
         decode(b"DG\x01\x00" + content)
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_packet_or_bad_news(data):
+def test_any_bytes_are_a_packet_or_rejected(data):
     for head in (b"", b"DG\x01\x00", b"DG\x01\x01"):
         with contextlib.suppress(BadUpdate):
             decode(head + data)

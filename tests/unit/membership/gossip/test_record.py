@@ -24,15 +24,15 @@ PROFILE = Profile("dc1", "r1", (7, 3, 7), "10.0.0.1", 8101, 8102, 22222, "murmur
 BROADCAST = Update(5, 2, 9, Liveness.ALIVE, NodeState.NORMAL, 4, {8: 100}, 0, PROFILE)
 
 
-def packed(news: Update) -> list:
-    return msgpack.unpackb(news.encode(), strict_map_key=False)
+def packed(update: Update) -> list:
+    return msgpack.unpackb(update.encode(), strict_map_key=False)
 
 
 def test_tokens_are_sorted_and_distinct():
     assert PROFILE.tokens == (3, 7)
 
 
-def test_news_survives_the_wire():
+def test_an_update_survives_the_wire():
     assert decode(packed(BROADCAST)) == BROADCAST
     bare = Update(2**64 - 1, 1, 0, Liveness.SUSPECT, NodeState.JOINING, 0, {}, 3)
     assert decode(packed(bare)) == bare
@@ -102,7 +102,7 @@ REPLACEMENTS = [None, -1, 2**60, 1.5, "x", b"x", [], {}, {1: "x"}, {"x": 1}, Tru
 
 @pytest.mark.parametrize("place", range(9))
 @pytest.mark.parametrize("value", REPLACEMENTS, ids=str)
-def test_a_wrong_field_is_bad_news_or_harmless(place, value):
+def test_a_wrong_field_is_rejected_or_harmless(place, value):
     plain = packed(BROADCAST)
     plain[place] = value
     if (place, value) in ((6, {}), (8, None)) or (place == 7 and value == 2**60) or (place == 0 and value == 2**60):
@@ -127,7 +127,7 @@ def test_a_wrong_profile_field_never_makes_an_unusable_profile(place, value):
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(max_size=5) | st.binary(max_size=9),
                     lambda inner: st.lists(inner, max_size=12), max_leaves=30))  # fmt: skip
-def test_anything_is_news_or_bad_news(plain):
+def test_anything_is_an_update_or_rejected(plain):
     with contextlib.suppress(BadUpdate):
         decode(plain)
 

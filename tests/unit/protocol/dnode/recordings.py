@@ -1,4 +1,4 @@
-"""What two C nodes said to each other, recorded: the peer connections of tests/testdata/dnode-captures.json."""
+"""The recorded peer connections of two Netflix Dynomite nodes, from tests/testdata/dnode-captures.json."""
 
 import json
 from functools import cache

@@ -57,7 +57,7 @@ def test_what_is_sealed_comes_back(size: int) -> None:
     assert cipher().open(sealed) == plain
 
 
-# What a C node writes whose message began inside a buffer, whatever the value holds.
+# What a Netflix Dynomite node writes whose message began inside a buffer, whatever the value holds.
 @pytest.mark.parametrize(
     ("fill", "sizes"),
     [
@@ -71,7 +71,7 @@ def test_short_pieces_are_found(fill: bytes, sizes: tuple[int, ...]) -> None:
     assert cipher().open(sealed_in(plain, *sizes), whole_request) == plain
 
 
-# What no C node writes, in text.
+# What no Netflix Dynomite node writes, in text.
 @pytest.mark.parametrize(
     ("value_bytes", "sizes"),
     [
@@ -139,7 +139,7 @@ def test_buffers_that_c_does_not_have(mbuf_size_bytes: int) -> None:
 
 def test_wrapped_keys() -> None:
     key = cluster_key()
-    assert key.fits_c_nodes
+    assert key.fits_netflix_nodes
     wrapped = key.wrap(KEY)
     assert len(wrapped) == key.modulus_bytes == 128
     assert wrapped != key.wrap(KEY)

@@ -16,12 +16,13 @@ from dynomite_mp.protocol.dnode.header import (
     EXTENSION_LEADER,
     EXTENSION_LOCAL_ONLY,
     EXTENSION_ORIGIN,
-    EXTENSION_STAMP,
+    EXTENSION_TIMESTAMP,
 )
 
 READ = ExtensionFields(clock=1 << 63, flags=EXTENSION_LOCAL_ONLY, protocol=3)
 WRITE = ExtensionFields(
-    fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=5, flags=EXTENSION_LEADER, stamp=4, origin_node=(1 << 64) - 1,
+    fields=EXTENSION_TIMESTAMP | EXTENSION_ORIGIN, clock=5, flags=EXTENSION_LEADER, timestamp=4,
+    origin_node=(1 << 64) - 1,
     origin_boot=(1 << 32) - 1, origin_worker=3, sequence=1 << 40, conflict_class=127,
 )  # fmt: skip
 HINT = WRITE._replace(fields=WRITE.fields | EXTENSION_EPOCH | EXTENSION_DATA_SET, epoch=9, data_set=1 << 50)

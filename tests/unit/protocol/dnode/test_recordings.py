@@ -1,4 +1,4 @@
-"""Recorded peer connections of C nodes are read whole, and written again byte by byte."""
+"""Recorded peer connections of Netflix Dynomite nodes are read whole, and written again byte by byte."""
 
 import pytest
 
@@ -71,7 +71,7 @@ def test_payloads_are_the_commands_that_were_given(recording: Recording) -> None
     "recording", [one for one in recordings() if one.is_encrypted], ids=lambda recording: recording.name
 )
 def test_sealed_again_it_is_the_same_bytes(recording: Recording) -> None:
-    # The vector never changes, so a node of this program writes what a C node wrote, 40 kB values in pieces included.
+    # The vector never changes, so our node writes what Netflix Dynomite wrote, 40 kB values in pieces included.
     requests, responses = frames_of(recording.requests), frames_of(recording.responses)
     cipher = PeerCipher(cluster_key().unwrap(requests[0].data), MBUF_SIZE_BYTES)
     plain_requests, plain_responses = plain_payloads(recording)

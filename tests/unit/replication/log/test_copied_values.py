@@ -54,7 +54,7 @@ def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a
     assert [(one.takes, one.sends) for one in verdicts] == [(False, True), (True, True)]
 
 
-def test_a_value_that_lacks_a_skipped_write_replaces_nothing_and_only_the_asked_shard_answers():
+def test_a_value_that_is_missing_a_skipped_write_replaces_nothing_and_only_the_asked_shard_answers():
     own, source, third = (origin_of(place, 0, {}) for place in (1, 2, 3))
     values = RemoteValues(0, 0, None, {own: 1, source: 9, third: 5}, {source: 7}, 0, {}, ())
     page = Page(2, source, values, Mode.MERGES, {own: 1, source: 3, third: 5}, True, False, {})

@@ -21,11 +21,11 @@ def with_followers(count):
 @pytest.mark.parametrize(("count", "delay_s"), [(2, 0.005), (3, 0.005), (2, 0.15)])
 @pytest.mark.parametrize(("later", "value"), LATER)
 def test_a_set_from_an_outbox(count, delay_s, later, value):
-    world, near, far = with_followers(count)
+    world, near, remote = with_followers(count)
     end = delay_overwrites(near)
     call(near, "SET", "k", 10, level="DC_ONE")
     world.run(0.002)
-    call(far, *later.split())
+    call(remote, *later.split())
     world.run(delay_s)
     end()
     settled(world)
@@ -49,13 +49,13 @@ def test_two_late_sets_keep_the_order_of_their_replies(order, gap_s):
 
 @pytest.mark.parametrize(("later", "value"), LATER)
 def test_a_write_from_an_isolated_node(later, value):
-    world, near, far = with_followers(2)
+    world, near, remote = with_followers(2)
     others = [one for one in datacenter_of(world, near) if one != near.member]
     end_link = partition(world, datacenter_of(world, near))
     end_isolation = partition(world, [near.member], others)
     world.run(3)
     call(near, "SET", "k", 10, level="DC_ONE")
-    call(far, *later.split())
+    call(remote, *later.split())
     end_isolation()
     world.run(3)
     end_link()
@@ -64,13 +64,13 @@ def test_a_write_from_an_isolated_node(later, value):
 
 
 def test_a_set_replaces_what_it_has_seen_of_a_datacenter_whose_clock_is_ahead():
-    world, near, far = with_followers(2)
-    for member in datacenter_of(world, far):
+    world, near, remote = with_followers(2)
+    for member in datacenter_of(world, remote):
         world.machines[member].clock_offset_us += 600_000
     world.run(3)
     for number in range(100):
-        call(far, "SET", "k", number)
+        call(remote, "SET", "k", number)
     world.run(0.3)
     call(near, "SET", "k", "last", level="DC_ONE")
     settled(world)
-    assert stored(far, "k") == b"last"
+    assert stored(remote, "k") == b"last"

@@ -173,7 +173,7 @@ def test_a_local_write_does_not_wait_for_another_datacenter():
     assert world.now_us - before_us < world.delay_us
 
 
-def test_another_datacenter_stands_in_for_the_absent_node_of_a_single_rack():
+def test_another_datacenter_takes_over_for_the_absent_node_of_a_single_rack():
     world = started(0, 1, 2, remote=[(1, 1)])
     asked, absent, _ = world.machines.values()
     key = next(key for key in map(str, range(99)) if world.shard_index(key.encode()) == 1)

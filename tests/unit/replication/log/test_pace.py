@@ -68,7 +68,7 @@ def test_an_unused_link_that_fails_gets_a_relay(world):
     assert world.run(3, lambda: outsider.node.peers.routes.get(leader.member, leader.member) != leader.member)
 
 
-def test_a_clock_that_jumps_is_news(world):
+def test_a_clock_that_jumps_is_reported(world):
     _, leader, outsider = cast(world)
     outsider.clock_offset_us += 60_000_000
     assert world.run(0.2, lambda: leader.node.clock_skews_us().get(outsider.member))

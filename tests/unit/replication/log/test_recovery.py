@@ -65,7 +65,7 @@ def world():
     assert differences(world) == []
 
 
-def test_a_sync_keeps_the_old_keys_meanwhile_and_deletes_those_that_the_source_lacks(world):
+def test_a_sync_keeps_the_old_keys_meanwhile_and_deletes_those_that_the_source_is_missing(world):
     leader, _, victim = leader_first(world)
     lose_position(victim)
     assert ask(leader, "DEL", "k1", **QUORUM) == 1 and ask(leader, "SET", "k2", "new", **QUORUM) == b"OK"
@@ -215,7 +215,7 @@ def test_a_flipped_bit_in_the_leaders_log_never_reaches_a_follower(world):
     assert stored(follower, "balance") == b"1000000"
 
 
-def test_replicas_that_lack_a_few_writes_after_a_power_failure_catch_up(world):
+def test_replicas_that_are_missing_a_few_writes_after_a_power_failure_catch_up(world):
     leader, *others = leader_first(world)
     older = [(one.store.snapshot(), one.files()) for one in others]
     for _ in range(5):

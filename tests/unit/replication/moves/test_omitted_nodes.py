@@ -1,4 +1,4 @@
-"""A node gives way to running nodes that its seeds lack, unless those may just be being removed."""
+"""A node gives way to running nodes that its seeds are missing, unless those may just be being removed."""
 
 import pytest
 

@@ -130,10 +130,10 @@ async def test_a_stranger_s_datagrams_change_nothing():
             stranger.bind(("127.0.78.99", 0))
             for data in (b"", b"x", b"DG\x01\x00", b"\x00" * 60_000, b"DG\x01\x00" + b"\xff" * 1000):
                 stranger.sendto(data, node.address)
-        figures = node.gossip.membership.stats
+        statistics = node.gossip.membership.stats
         async with asyncio.timeout(LIMIT_S):
-            before = figures.probes
-            while figures.bad_packets < 5 or figures.probes < before + 3:
+            before = statistics.probes
+            while statistics.bad_packets < 5 or statistics.probes < before + 3:
                 await asyncio.get_running_loop().run_in_executor(None, lambda: None)
         assert node.shows(2, NodeState.NORMAL)
 
@@ -188,7 +188,7 @@ async def test_a_provider_that_never_answers_does_not_stop_the_node(monkeypatch)
     topologies = []
     gossip = GossipSockets(settings, Broken(), lambda version, blob: topologies.append(blob), lambda event: None)
     await gossip.start()
-    assert len(decode_snapshot(topologies[0])[1]) == 2, "what is configured is published at once"
+    assert len(decode_snapshot(topologies[0])[1]) == 2, "what is configured is announced at once"
     await gossip.close()
 
 

@@ -19,31 +19,34 @@ from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_BATCHES,
     EXTENSION_ORIGIN,
     EXTENSION_RUN,
-    EXTENSION_STAMP,
+    EXTENSION_TIMESTAMP,
 )
 
-STEP = struct.Struct(">IBB")  # stamp and sequence above those of the write before, class
+STEP = struct.Struct(">IBB")  # timestamp and sequence above those of the write before, class
 
 
 class BatchedWrite(NamedTuple):
     id: int
-    stamp: int
+    timestamp: int
     sequence: int
     klass: int
     words: list[bytes]
 
 
 def written(first_id: int, writes: Sequence[tuple[int, int, int, Sequence[str]]], origin: int = 99) -> bytes:
-    """The frame of writes given as (stamp, sequence, class, words)."""
-    stamp, sequence, klass, _words = writes[0]
+    """The frame of writes given as (timestamp, sequence, class, words)."""
+    timestamp, sequence, klass, _words = writes[0]
     base = ExtensionFields(
-        fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=stamp, stamp=stamp, origin_node=origin, origin_boot=1,
+        fields=EXTENSION_TIMESTAMP | EXTENSION_ORIGIN, clock=timestamp, timestamp=timestamp,
+        origin_node=origin, origin_boot=1,
         sequence=sequence, conflict_class=klass,
     )  # fmt: skip
     payload = b""
-    for next_stamp, next_sequence, klass, words in writes:
-        payload += STEP.pack(next_stamp - stamp, next_sequence - sequence, klass) + hiredis.pack_command(tuple(words))
-        stamp, sequence = next_stamp, next_sequence
+    for next_timestamp, next_sequence, klass, words in writes:
+        payload += STEP.pack(next_timestamp - timestamp, next_sequence - sequence, klass) + hiredis.pack_command(
+            tuple(words)
+        )
+        timestamp, sequence = next_timestamp, next_sequence
     return encode_frame(
         first_id, DNODE_REQ, payload, flags=DNODE_BATCH, version=DNODE_VERSION_BATCHES, data=pack_extension(base)
     )
@@ -52,14 +55,14 @@ def written(first_id: int, writes: Sequence[tuple[int, int, int, Sequence[str]]]
 def read(frame: DnodeFrame) -> list[BatchedWrite]:
     base = unpack_extension(frame.data)
     assert frame.flags == DNODE_BATCH and base is not None, frame
-    stamp, sequence, found, at = base.stamp, base.sequence, [], 0
+    timestamp, sequence, found, at = base.timestamp, base.sequence, [], 0
     while at < len(frame.payload):
         more, next_one, klass = STEP.unpack_from(frame.payload, at)
-        stamp, sequence, at = stamp + more, sequence + next_one, at + STEP.size
+        timestamp, sequence, at = timestamp + more, sequence + next_one, at + STEP.size
         end = end_of_request(frame.payload, at)
         reader = hiredis.Reader()
         reader.feed(frame.payload[at:end])
-        found.append(BatchedWrite(frame.id + len(found), stamp, sequence, klass, reader.gets()))
+        found.append(BatchedWrite(frame.id + len(found), timestamp, sequence, klass, reader.gets()))
         at = end
     assert at == len(frame.payload)
     return found

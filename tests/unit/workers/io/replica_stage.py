@@ -137,16 +137,16 @@ class ReplicaStage(Stage):
         for peer in self.peers:
             await peer.start()
         self.fanout = self.path.owners.compat = FanoutPath(self.path)
-        self.fanout.state.remote, self.fanout.state.fans_out = self.new_lane(), True
+        self.fanout.state.remote, self.fanout.state.fans_out = self.new_ring(), True
         self.behind: list[str] = []
         self.fanout.missed.on_behind = lambda address, _number: self.behind.append(address)
-        self.fanout.stamps.recent = RecentWrites(lambda _keys, _is_hint: None, lambda _keys: None)
+        self.fanout.timestamps.recent = RecentWrites(lambda _keys, _is_hint: None, lambda _keys: None)
         self.skews: list[str] = []
-        self.fanout.stamps.set_identity(NODE_ID, BOOT_ID, skew_max_ms=5000, shift_ms=0, on_skew=self.skews.append)
+        self.fanout.timestamps.set_identity(NODE_ID, BOOT_ID, skew_max_ms=5000, shift_ms=0, on_skew=self.skews.append)
         self.mesh.swap(self.topology())
         await self.until(self.mesh.all_up)
 
-    def new_lane(self, write_wait_ms: int = 1000) -> RemoteSender:
+    def new_ring(self, write_wait_ms: int = 1000) -> RemoteSender:
         return RemoteSender(
             self.port.outbound[REPLICATION], self.port.doorbell_of(REPLICATION), self.proxies.to(REPLICATION).outbox,
             self.slab, worker_index=0, boot=1, read_wait_ms=1000, write_wait_ms=write_wait_ms,

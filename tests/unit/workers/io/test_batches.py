@@ -19,11 +19,11 @@ from dynomite_mp.protocol.dnode.header import (
     DNODE_VERSION_C,
     DNODE_VERSION_OURS,
     EXTENSION_ORIGIN,
-    EXTENSION_STAMP,
+    EXTENSION_TIMESTAMP,
 )
 from tests.unit.workers.io.peer_batches import BatchedWrite, read, run, run_of, written
 from tests.unit.workers.io.replica_stage import NODE_ID, AskingPeer, ReplicaStage
-from tests.unit.workers.io.stamped_writes import extension, now
+from tests.unit.workers.io.timestamped_writes import extension, now
 
 OVERWRITE, COMMUTE, ORDERED = 1, 2, 3
 WRITES: list[tuple[str, ...]] = [("SET", "a", "1"), ("INCR", "b"), ("APPEND", "c", "x" * 300), ("SET", "a", "2")]
@@ -80,8 +80,8 @@ async def test_writes_of_a_turn_share_a_header(stage: ReplicaStage) -> None:
     assert [write.klass for write in writes] == [OVERWRITE, COMMUTE, ORDERED, OVERWRITE]
     assert [write.id for write in writes] == list(range(frames[0].id, frames[0].id + 4))
     assert [write.sequence for write in writes] == list(range(writes[0].sequence, writes[0].sequence + 4))
-    stamps = [write.stamp for write in writes]
-    assert before <= stamps[0] and sorted(set(stamps)) == stamps
+    timestamps = [write.timestamp for write in writes]
+    assert before <= timestamps[0] and sorted(set(timestamps)) == timestamps
     base = unpack_extension(frames[0].data)
     assert base is not None and base.origin_node == NODE_ID
     other = (await sent(stage, 4, peer=1))[1]
@@ -138,7 +138,7 @@ async def test_what_a_lost_connection_took_of_a_batch_is_known_for_each_write(st
     await stage.until(lambda: records.extend(stage.records()) or len(records) == 2)
     assert [fields[0] for _name, fields in records] == [HINT_UNKNOWN, HINT_UNKNOWN]
     assert [fields[5:8] for _name, fields in records] == [
-        (write.sequence, write.stamp, write.klass) for write in writes[2:]
+        (write.sequence, write.timestamp, write.klass) for write in writes[2:]
     ]
     assert [fields[-1] for _name, fields in records] == [hiredis.pack_command(words) for words in WRITES[2:]]
 
@@ -196,12 +196,13 @@ async def replies(peer: AskingPeer, last_id: int) -> list[DnodeFrame]:
 
 async def test_a_batch_cut_anywhere_is_served_alike(stage: ReplicaStage) -> None:
     peer = await asker(stage)
-    stamp = now()
-    size = len(written(1, [(stamp, 1, OVERWRITE, ("SET", "k", "1")), (stamp + 1, 2, COMMUTE, ("INCR", "c"))]))
+    timestamp = now()
+    size = len(written(1, [(timestamp, 1, OVERWRITE, ("SET", "k", "1")), (timestamp + 1, 2, COMMUTE, ("INCR", "c"))]))
     for cut in range(1, size, 5):
         at = 10 * cut
         data = written(
-            at, [(stamp + at, at, OVERWRITE, ("SET", "k", "1")), (stamp + at + 1, at + 1, COMMUTE, ("INCR", "c"))]
+            at,
+            [(timestamp + at, at, OVERWRITE, ("SET", "k", "1")), (timestamp + at + 1, at + 1, COMMUTE, ("INCR", "c"))],
         )
         peer.writer.write(data[:cut])
         await peer.writer.drain()
@@ -215,34 +216,34 @@ async def test_a_batch_cut_anywhere_is_served_alike(stage: ReplicaStage) -> None
         assert (first.id, first.payload, second.id, second.payload) == (at, b"+OK\r\n", at + 1, b":7\r\n")
 
 
-async def test_each_write_has_its_own_stamp_and_id(stage: ReplicaStage) -> None:
+async def test_each_write_has_its_own_timestamp_and_id(stage: ReplicaStage) -> None:
     peer = await asker(stage)
-    stamp = now()
+    timestamp = now()
     peer.writer.write(written(1, [
-        (stamp, 1, OVERWRITE, ("SET", "k", "1")),
-        (stamp + 9, 2, OVERWRITE, ("SET", "k", "2")),
-        (stamp + 9, 3, COMMUTE, ("INCR", "c")),
+        (timestamp, 1, OVERWRITE, ("SET", "k", "1")),
+        (timestamp + 9, 2, OVERWRITE, ("SET", "k", "2")),
+        (timestamp + 9, 3, COMMUTE, ("INCR", "c")),
     ]))  # fmt: skip
     for _ in range(3):
         await stage.store.request()
         stage.store.reply(b"+OK\r\n")
     assert sum(run_of(frame) for frame in await replies(peer, 3)) == 3
     peer.writer.write(written(4, [
-        (stamp + 9, 3, COMMUTE, ("INCR", "c")),
-        (stamp + 9, 4, COMMUTE, ("INCRBY", "c", "1")),
+        (timestamp + 9, 3, COMMUTE, ("INCR", "c")),
+        (timestamp + 9, 4, COMMUTE, ("INCRBY", "c", "1")),
     ]))  # fmt: skip
     assert (await stage.store.request())[1] == [b"INCRBY", b"c", b"1"]
     assert stage.cell("skipped_writes") == 1
 
 
 async def test_a_write_that_is_held_in_the_middle_of_a_batch_goes_on_as_it_was(tmp_path: Path) -> None:
-    """The datastore is over its budget, so the peer is not read; each write is tried with the stamp that is its own."""
+    """The datastore is over its budget, so the peer is not read; each write is tried with its own timestamp."""
     async with opened(tmp_path, datastore_bytes=200) as stage:
         peer = await asker(stage)
-        stamp = now()
+        timestamp = now()
         count = 12
         peer.writer.write(written(
-            1, [(stamp + 7 * i, 1 + i, OVERWRITE, ("SET", f"k{i}", "x" * 90)) for i in range(count)]
+            1, [(timestamp + 7 * i, 1 + i, OVERWRITE, ("SET", f"k{i}", "x" * 90)) for i in range(count)]
         ))  # fmt: skip
         for i in range(count):
             assert (await stage.store.request())[1][1] == b"k%d" % i
@@ -253,8 +254,8 @@ async def test_a_write_that_is_held_in_the_middle_of_a_batch_goes_on_as_it_was(t
 
 async def test_equal_replies_in_a_row_are_one_frame_and_others_are_not(stage: ReplicaStage) -> None:
     peer = await asker(stage)
-    stamp = now()
-    peer.writer.write(written(1, [(stamp + i, 1 + i, OVERWRITE, ("SET", f"k{i}", "v")) for i in range(6)]))
+    timestamp = now()
+    peer.writer.write(written(1, [(timestamp + i, 1 + i, OVERWRITE, ("SET", f"k{i}", "v")) for i in range(6)]))
     for _ in range(6):
         await stage.store.request()
     stage.store.writers[0].write(b"+OK\r\n+OK\r\n+OK\r\n-ERR no\r\n+OK\r\n+OK\r\n")
@@ -277,7 +278,7 @@ async def test_an_older_node_gets_a_reply_for_each(stage: ReplicaStage) -> None:
     ]
 
 
-BASE = ExtensionFields(fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=5, stamp=5, origin_node=99, sequence=1)
+BASE = ExtensionFields(fields=EXTENSION_TIMESTAMP | EXTENSION_ORIGIN, clock=5, timestamp=5, origin_node=99, sequence=1)
 GOOD = written(1, [(5, 1, OVERWRITE, ("SET", "k", "v"))])
 
 

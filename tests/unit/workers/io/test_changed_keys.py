@@ -1,4 +1,4 @@
-"""What clients that keep values are told: once of all racks' news, and nothing of their own values."""
+"""What clients that keep values are told: once of all racks' changes, and nothing of their own values."""
 
 import asyncio
 from types import SimpleNamespace
@@ -33,14 +33,14 @@ def after(*lines):
         (["SET k " + "v" * own_writes.VALUE_BYTES], None),
     ],
 )
-def test_only_a_value_that_the_client_knows_is_no_news(lines, known):
+def test_only_a_value_that_the_client_knows_is_not_reported(lines, known):
     own = after(*lines)
     assert (own.database_of(7, b"k"), own.database_of(8, b"k")) == (3 if known else None, None)
     assert own.is_update(7, b"k", known or b"$1\r\nv\r\n") == (known is None)
     assert own.is_update(7, b"k", b"$5\r\nother\r\n") and own.is_update(7, b"k", known or NIL)
 
 
-def test_an_expiry_is_news_once():
+def test_an_expiry_is_reported_once():
     own = after("SET k v PX 1")
     assert [own.is_update(7, b"k", NIL), own.is_update(7, b"k", NIL)] == [True, False]
 
@@ -51,7 +51,7 @@ def test_own_writes_are_bounded():
 
 
 @pytest.mark.asyncio
-async def test_news_of_all_racks_are_passed_on_behind_the_last_or_without_it():
+async def test_notifications_of_all_racks_are_passed_on_behind_the_last_or_without_it():
     places, broadcasts = ("dc/a/1", "dc/b/1", "dc/b/2"), SimpleNamespace(handlers={}, place="dc/a/1")
     context, told, each = (
         SimpleNamespace(broadcasts=broadcasts, loop=asyncio.get_running_loop(), near=[]),

@@ -51,7 +51,7 @@ async def test_a_value_that_it_does_not_take_is_not_sent_to_it(tmp_path: Path) -
         assert (await stage.store.request())[1][0] == b"MSET"
 
 
-async def test_one_that_stands_still_keeps_its_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_that_stalls_keeps_its_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What it finds in them when it goes on would come behind newer writes."""
     async with Stage.open(tmp_path, timeout_ms=20) as stage:
         monkeypatch.setattr(datastore_link, "KEEP_S", 0.001)

@@ -60,7 +60,7 @@ async def test_requests_gather_while_the_datastore_owes_a_reply(tmp_path: Path) 
         assert (await stage.store.request())[1] == [b"GET", b"first"]
         for client in clients[1:3]:
             client.send("GET", "gathered")
-        await stage.until(lambda: stage.path.budgets.figures()["in_queue:resp2"] == 2)
+        await stage.until(lambda: stage.path.budgets.statistics()["in_queue:resp2"] == 2)
         assert stage.store.waiting.empty()
         stage.store.reply(b"+1\r\n")
         assert [(await stage.store.request())[1] for _ in range(2)] == [[b"GET", b"gathered"]] * 2

@@ -93,7 +93,7 @@ async def test_a_write_kept_back_past_its_deadline_is_answered_and_still_written
         assert (await stage.store.request())[1] == [b"SET", b"k", b"v"]
         stage.store.reply(b"+late\r\n")
         assert await served(stage, client, "SET", "k", "w")
-        assert stage.cell("server_ejects") == 0  # nobody took the datastore for silent
+        assert stage.cell("server_ejects") == 0  # nobody took the datastore for unresponsive
 
 
 async def test_what_was_sent_before_is_answered_meanwhile(stage: Stage) -> None:

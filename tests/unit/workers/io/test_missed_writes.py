@@ -185,7 +185,7 @@ async def test_the_own_datastore_is_a_replica_like_any_other(stage: ReplicaStage
     client, frames = await incr(stage)
     stage.store.drop_connections()
     assert is_hint(await stage.record(), HINT_UNKNOWN, "127.0.0.1:8101")
-    assert stage.fanout.stamps.recent.has_unknown_outcome
+    assert stage.fanout.timestamps.recent.has_unknown_outcome
     stage.peers[0].reply(frames[0], b":1\r\n")
     assert await client.reply() == 1
 

@@ -26,11 +26,11 @@ def test_the_notice_is_repeated_until_it_arrives_and_needs_no_later_broadcast(mo
     async def run():
         sender, way = relay.Relay(SimpleNamespace(ask_many=ask_many, addresses=["b"]), [], None, 1), relay.Way("b")
         sender._ways = {"b": [way]}
-        await sender.tell("b", b"news", {("", number) for number in range(count)})
+        await sender.tell("b", b"note", {("", number) for number in range(count)})
         await way.sender
 
     asyncio.run(run())
-    assert sent == [[questions.hear(b"news")], *[[questions.hear(msgpack.packb([(relay.MISSED, told)]))]] * 3]
+    assert sent == [[questions.hear(b"note")], *[[questions.hear(msgpack.packb([(relay.MISSED, told)]))]] * 3]
 
 
 @pytest.mark.parametrize(("answer", "missed"), [(b"answer", set()), (b"", {("", b"channel")})])
@@ -44,10 +44,10 @@ def test_an_unanswered_broadcast_takes_the_new_route_and_is_missed_only_if_that_
 
         sender, way = relay.Relay(Mock(ask_many=ask_many, addresses=[]), [], None, 1), relay.Way("b", "B")
         sender._ways = {"B": [way], "C": [relay.Way("c", "C")], questions.OWN_DATACENTER: [way]}
-        told = sender._queue(way, b"news", {("", b"channel")})
-        assert await sent.get() == ("b", [questions.hear(b"news")])
+        told = sender._queue(way, b"note", {("", b"channel")})
+        assert await sent.get() == ("b", [questions.hear(b"note")])
         sender.set_routes({"B": "C"})
-        assert await sent.get() == ("c", [questions.hear(msgpack.packb([(relay.FORWARD, "B", b"news")]))])
+        assert await sent.get() == ("c", [questions.hear(msgpack.packb([(relay.FORWARD, "B", b"note")]))])
         assert (await told, way.missed) == (answer, missed)
         sender._calls.disconnect.assert_called_with("b", relay.BROADCAST)
 
@@ -104,9 +104,9 @@ def test_a_broadcast_waits_for_a_node_only_until_it_is_down_and_still_reaches_it
 def test_a_broadcast_does_not_wait_for_an_io_worker_that_has_ended(monkeypatch):
     monkeypatch.setattr(relay, "ANSWER_S", 3600)
 
-    def to_worker(index, number, _news):
+    def to_worker(index, number, _broadcast):
         if index == 1:
             asyncio.get_running_loop().call_later(3 * relay.LOOK_AGAIN_S, sender.heard, number, b"answer")
 
     sender = relay.Relay(Mock(), [1, 2], to_worker, 1, lambda: {2})
-    assert asyncio.run(asyncio.wait_for(sender.tell(questions.OWN_NODE, b"news"), 60)) == b"answer"
+    assert asyncio.run(asyncio.wait_for(sender.tell(questions.OWN_NODE, b"note"), 60)) == b"answer"

@@ -80,7 +80,7 @@ def test_hello_changes_protocol_and_name_together_or_not_at_all(client: Client) 
     assert (client.session.protocol, client.session.name) == (3, b"n")
 
 
-def test_hello_tells_the_version_of_the_datastore_and_refuses_what_it_lacks(client: Client) -> None:
+def test_hello_tells_the_version_of_the_datastore_and_refuses_what_it_is_missing(client: Client) -> None:
     client.sessions.note_server(b"*4\r\n$7\r\nversion\r\n$5\r\n6.2.1\r\n$5\r\nproto\r\n:2\r\n")
     reply = client.ask(HELLO, b"HELLO")
     assert isinstance(reply, list) and reply[reply.index(b"version") + 1] == b"6.2.1"

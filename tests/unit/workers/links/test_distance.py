@@ -44,8 +44,8 @@ def test_a_stream_keeps_its_order_and_its_end():
             with await dialled(distance_of(debug_dc_delay_ms="2", debug_dc_jitter_ms="2"), server) as near:
                 assert near.family == socket.AF_UNIX and not dialling.is_stuck(near.fileno())
                 await loop.sock_sendall(near, sent)
-            with (await loop.sock_accept(server))[0] as far:
-                while data := await loop.sock_recv(far, 1 << 16):
+            with (await loop.sock_accept(server))[0] as remote:
+                while data := await loop.sock_recv(remote, 1 << 16):
                     received += data
         return received
 

@@ -79,7 +79,7 @@ class Cluster:
         self.dead: set[str] = set()
         self.filled: set[str] = set()
         self.known_stale: dict[str, list[str]] = {}
-        self.mended: list[tuple[str, bytes, tuple[str, ...]]] = []
+        self.repaired: list[tuple[str, bytes, tuple[str, ...]]] = []
         self.refusing: set[str] = set()
 
     async def call(self, address: str, verb: str, *args: Any, timeout_ms: int = 0) -> Any:
@@ -93,11 +93,11 @@ class Cluster:
             return self.known_stale.get(address, [])
         return await self.trees[address].verbs()[verb](*args)
 
-    async def mend(self, address: str, keys: Sequence[bytes], sources: Sequence[str]) -> Sequence[bytes]:
+    async def repair(self, address: str, keys: Sequence[bytes], sources: Sequence[str]) -> Sequence[bytes]:
         if address in self.refusing:
             return keys
         for key in keys:
-            self.mended.append((address, key, tuple(sources)))
+            self.repaired.append((address, key, tuple(sources)))
             fresh = self.trees[sources[0]].held.get(key, KeyState())
             stale = self.own if address == OWN else self.trees[address]
             stale.held.pop(key, None)
@@ -112,11 +112,13 @@ class Cluster:
         for trees in self.holders(key):
             trees.held[key] = state
 
-    def run(self, compared: Sequence[str] | None = None, mends: bool = True, known_stale: Sequence[str] = ()) -> Found:
-        mend = self.mend if mends else None
+    def run(
+        self, compared: Sequence[str] | None = None, repairs: bool = True, known_stale: Sequence[str] = ()
+    ) -> Found:
+        repair = self.repair if repairs else None
         made = Comparison(
             "run", self.local, self.peers, self.own, self, token_of,
-            compared=compared, known_stale=known_stale, rate=0, repair=mend,
+            compared=compared, known_stale=known_stale, rate=0, repair=repair,
         )  # fmt: skip
         return asyncio.run(made.run())
 

@@ -1,4 +1,4 @@
-"""A comparison between nodes that are dictionaries: what is divergent, whom it mends, and what if a node fails."""
+"""A comparison between nodes that are dictionaries: what is divergent, whom it repairs, and what if a node fails."""
 
 import asyncio
 import random
@@ -39,7 +39,7 @@ def test_equal_replicas_cost_one_root_each(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_missing_changed_and_extra_keys_are_found_and_mended(cluster: Cluster, seed: int) -> None:
+def test_missing_changed_and_extra_keys_are_found_and_repaired(cluster: Cluster, seed: int) -> None:
     rng = random.Random(seed)
     keys = own_keys(cluster, 400)
     for key in keys[:300]:
@@ -54,7 +54,7 @@ def test_missing_changed_and_extra_keys_are_found_and_mended(cluster: Cluster, s
             victim.held[key] = KeyState(100)
     found = cluster.run()
     assert found.keys_differing == found.keys_mended == len(damaged) + len(extra)
-    assert sorted(key for _, key, _ in cluster.mended) == sorted([*damaged, *extra])
+    assert sorted(key for _, key, _ in cluster.repaired) == sorted([*damaged, *extra])
     assert found.keys_left == 0
     assert [dict(trees.held) for trees in cluster.trees.values()] == before
 
@@ -67,7 +67,7 @@ def test_what_a_datastore_has_evicted_it_does_not_get_back(cluster: Cluster) -> 
     cluster.holders(changed)[1].held[changed] = KeyState(2)
     found = cluster.run()
     assert (found.keys_suspected, found.keys_differing, found.keys_mended) == (2, 1, 1)
-    assert [key for _, key, _ in cluster.mended] == [changed]
+    assert [key for _, key, _ in cluster.repaired] == [changed]
     assert cluster.own.held[evicted] == KeyState(expires_ms=EVICTED_MS)
 
 
@@ -79,13 +79,13 @@ def test_a_datastore_that_evicts_is_filled_if_it_has_missed_writes(cluster: Clus
     assert (found.keys_differing, found.keys_mended, cluster.own.held[key]) == (1, 1, KeyState(1))
 
 
-def test_without_mending_the_divergence_is_only_counted(cluster: Cluster) -> None:
+def test_without_repairing_the_divergence_is_only_counted(cluster: Cluster) -> None:
     (key,) = own_keys(cluster, 1)
     cluster.put(key, KeyState(1))
     cluster.own.held[key] = KeyState(2)
-    found = cluster.run(mends=False)
+    found = cluster.run(repairs=False)
     assert (found.keys_differing, found.keys_mended, found.keys_left) == (1, 0, 1)
-    assert cluster.mended == []
+    assert cluster.repaired == []
 
 
 def test_a_write_on_its_way_is_no_divergence(cluster: Cluster) -> None:
@@ -102,7 +102,7 @@ def test_a_write_on_its_way_is_no_divergence(cluster: Cluster) -> None:
     cluster.own.on_look = arrive
     found = cluster.run()
     assert (found.keys_suspected, found.keys_differing) == (1, 0)
-    assert cluster.mended == []
+    assert cluster.repaired == []
 
 
 def test_a_key_that_keeps_changing_is_copied_only_to_a_replica_that_has_missed_writes(cluster: Cluster) -> None:
@@ -121,7 +121,7 @@ def test_a_key_that_keeps_changing_is_copied_only_to_a_replica_that_has_missed_w
     assert (found.keys_differing, found.keys_mended) == (1, 1)
 
 
-def test_a_dead_peer_is_named_and_the_others_are_mended(cluster: Cluster) -> None:
+def test_a_dead_peer_is_named_and_the_others_are_repaired(cluster: Cluster) -> None:
     keys = own_keys(cluster, 20)
     for key in keys:
         cluster.put(key, KeyState(1))
@@ -134,7 +134,7 @@ def test_a_dead_peer_is_named_and_the_others_are_mended(cluster: Cluster) -> Non
     assert found.peers_done == found.peers - 1
 
 
-def test_a_peer_that_is_being_filled_has_nothing_that_others_lack(cluster: Cluster) -> None:
+def test_a_peer_that_is_being_filled_has_nothing_that_others_are_missing(cluster: Cluster) -> None:
     empty, dead = (next(peer.address for peer in cluster.peers if peer.place[1] == rack) for rack in ("r2", "r3"))
     cluster.dead.add(dead)
     cluster.filled.add(empty)
@@ -150,48 +150,48 @@ def test_only_the_compared_peer_makes_a_tree_but_all_are_judged(cluster: Cluster
     one = next(peer.address for peer in cluster.peers if token_of(key) in peer.ranges)
     found = cluster.run(compared=[one])
     assert (found.peers, found.keys_differing, found.keys_mended) == (1, 1, 1)
-    assert [address for address, _, _ in cluster.mended] == [OWN], "the majority is against us"
+    assert [address for address, _, _ in cluster.repaired] == [OWN], "the majority is against us"
 
 
 def test_a_stale_replica_is_repaired_from_a_current_one(cluster: Cluster) -> None:
-    """A write that only this node has, and no stamps: it was cut off, and was started anew."""
+    """A write that only this node has, and no timestamps: it was cut off, and was started anew."""
     (key,) = own_keys(cluster, 1)
     cluster.own.held[key] = KeyState(2)
     others = [peer.address for peer in cluster.peers if token_of(key) in peer.ranges]
     cluster.run(known_stale=others)
-    assert sorted(cluster.mended) == sorted((address, key, (cluster.local.address,)) for address in others)
-    cluster.mended.clear()
+    assert sorted(cluster.repaired) == sorted((address, key, (cluster.local.address,)) for address in others)
+    cluster.repaired.clear()
     cluster.put(key, KeyState())
     holder = cluster.trees[others[1]].held[key] = KeyState(3)
     cluster.known_stale = {others[1]: [others[0], cluster.local.address]}
     cluster.run()
-    assert sorted(cluster.mended) == sorted((address, key, (others[1],)) for address in (OWN, others[0]))
+    assert sorted(cluster.repaired) == sorted((address, key, (others[1],)) for address in (OWN, others[0]))
     assert cluster.own.held[key] == holder
 
 
-def test_a_datacenter_is_mended_when_those_before_it_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its lead asks theirs what the value is."""
+def test_a_datacenter_is_repaired_when_those_before_it_are(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its leader asks theirs what the value is."""
     cluster = Cluster(monkeypatch, third="dc2")
     (key,) = own_keys(cluster, 1)
     cluster.own.held[key] = KeyState(2)
-    near, far = (peer.address for peer in cluster.peers if token_of(key) in peer.ranges)
+    near, remote = (peer.address for peer in cluster.peers if token_of(key) in peer.ranges)
     cluster.refusing = {near}
-    found = cluster.run(known_stale=(near, far))
+    found = cluster.run(known_stale=(near, remote))
     assert found.keys_left == 1
-    cluster.refusing, cluster.mended, cluster.trees[far].held = set(), [], {}
-    found = cluster.run(known_stale=(near, far))
-    assert (found.keys_left, [address for address, _, _ in cluster.mended]) == (0, [near, far])
+    cluster.refusing, cluster.repaired, cluster.trees[remote].held = set(), [], {}
+    found = cluster.run(known_stale=(near, remote))
+    assert (found.keys_left, [address for address, _, _ in cluster.repaired]) == (0, [near, remote])
 
 
 @pytest.mark.parametrize("lagging", [0, 1, 2])
-def test_datacenters_mend_only_their_own_racks_while_writes_wait_between_them(
+def test_datacenters_repair_only_their_own_racks_while_writes_wait_between_them(
     monkeypatch: pytest.MonkeyPatch, lagging: int
 ) -> None:
     cluster = Cluster(monkeypatch, third="dc2")
     (key,) = own_keys(cluster, 1)
-    own, near, far = holders = cluster.holders(key)
-    own.held[key], near.held[key], far.held[key] = KeyState(2), KeyState(1), KeyState(3)
-    holders[lagging].lagging = lambda: ["dc1" if holders[lagging] is far else "dc2"]
+    own, near, remote = holders = cluster.holders(key)
+    own.held[key], near.held[key], remote.held[key] = KeyState(2), KeyState(1), KeyState(3)
+    holders[lagging].lagging = lambda: ["dc1" if holders[lagging] is remote else "dc2"]
     found = cluster.run()
     assert [trees.held[key].digest for trees in holders] == [2, 2, 3]
     assert found.keys_left == 1

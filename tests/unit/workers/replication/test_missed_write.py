@@ -10,15 +10,15 @@ OVERWRITE, COMMUTE = 1, 2
 MISSED, REFUSED = 0, 2
 
 
-def missed(*words: bytes, kind: int = MISSED, stamp: int = 5, conflict_class: int = OVERWRITE, number: int = 1):
+def missed(*words: bytes, kind: int = MISSED, timestamp: int = 5, conflict_class: int = OVERWRITE, number: int = 1):
     payload = messages.encode(
-        messages.HINT, kind, "127.0.0.2:8101", 9, 3, 0, number, stamp, conflict_class, 77, request(*words)
+        messages.HINT, kind, "127.0.0.2:8101", 9, 3, 0, number, timestamp, conflict_class, 77, request(*words)
     )
     return MissedWrite(payload, 1)
 
 
 def test_overwrites_of_the_same_keys_have_one_name():
-    first, second = missed(b"SET", b"k", b"1"), missed(b"SET", b"k", b"2", stamp=6, number=2)
+    first, second = missed(b"SET", b"k", b"1"), missed(b"SET", b"k", b"2", timestamp=6, number=2)
     assert first.name == second.name
     assert second.is_newer(first)
     assert not first.is_newer(second)
@@ -43,7 +43,7 @@ def test_a_write_names_its_keys():
     assert (nothing.keys, nothing.name, nothing.is_resent) == ((), b"", False)
 
 
-def test_what_was_refused_or_has_no_stamp_is_copied():
+def test_what_was_refused_or_has_no_timestamp_is_copied():
     assert missed(b"SET", b"k", b"1").is_resent
     assert not missed(b"SET", b"k", b"1", kind=REFUSED).is_resent
-    assert not missed(b"SET", b"k", b"1", stamp=0).is_resent
+    assert not missed(b"SET", b"k", b"1", timestamp=0).is_resent

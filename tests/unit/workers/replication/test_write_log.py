@@ -27,7 +27,7 @@ def payloads(log: HintLog, position: int | None = None) -> list[bytes]:
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[HintLog]:
-    made = HintLog(tmp_path / "lane", ROOM, 256)
+    made = HintLog(tmp_path / "hint_log", ROOM, 256)
     yield made
     made.close()
 
@@ -120,7 +120,7 @@ def test_a_torn_end_is_cut_off(tmp_path: Path, cut: int, caplog: pytest.LogCaptu
     assert payloads(HintLog(tmp_path, ROOM)) == [b"record 0", b"record 1", b"next"]
 
 
-def test_a_flipped_byte_ends_its_segment_and_makes_the_lane_dirty(tmp_path: Path) -> None:
+def test_a_flipped_byte_ends_its_segment_and_makes_the_hint_log_dirty(tmp_path: Path) -> None:
     filled(tmp_path, 30, segment_bytes=100)
     paths = sorted(tmp_path.glob("*.log"))
     broken = bytearray(paths[1].read_bytes())
@@ -165,7 +165,7 @@ def test_a_damaged_position_means_that_records_come_again(tmp_path: Path) -> Non
     assert payloads(HintLog(tmp_path, ROOM)) == [b"record 0", b"record 1", b"record 2"]
 
 
-def test_past_the_bound_nothing_is_kept_and_the_lane_is_dirty(tmp_path: Path) -> None:
+def test_past_the_bound_nothing_is_kept_and_the_hint_log_is_dirty(tmp_path: Path) -> None:
     log = HintLog(tmp_path, 100)
     assert log.append(b"x" * 50, 7)
     assert log.append(b"y" * 50, 8) == 0

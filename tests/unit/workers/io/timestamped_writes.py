@@ -6,7 +6,7 @@ from typing import Any
 import hiredis
 
 from dynomite_mp.protocol.dnode.frames import DnodeFrame, ExtensionFields, pack_extension
-from dynomite_mp.protocol.dnode.header import EXTENSION_ORIGIN, EXTENSION_STAMP
+from dynomite_mp.protocol.dnode.header import EXTENSION_ORIGIN, EXTENSION_TIMESTAMP
 from tests.unit.workers.io.replica_stage import ReplicaStage
 
 OVERWRITE, COMMUTE, ORDERED, WHOLE = 1, 2, 3, 5
@@ -17,9 +17,10 @@ def now(shift_ms: int = 0) -> int:
     return int((time.time() * 1000 + shift_ms) * 65536)
 
 
-def extension(stamp: int, klass: int, sequence: int = 1, **more: int) -> bytes:
+def extension(timestamp: int, klass: int, sequence: int = 1, **more: int) -> bytes:
     fields = ExtensionFields(
-        fields=EXTENSION_STAMP | EXTENSION_ORIGIN, clock=stamp, stamp=stamp, origin_node=OTHER, origin_boot=1,
+        fields=EXTENSION_TIMESTAMP | EXTENSION_ORIGIN, clock=timestamp, timestamp=timestamp,
+        origin_node=OTHER, origin_boot=1,
         sequence=sequence, conflict_class=klass, **more,
     )  # fmt: skip
     return pack_extension(fields)

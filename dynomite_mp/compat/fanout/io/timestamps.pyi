@@ -4,7 +4,7 @@ from typing import final
 from dynomite_mp.compat.fanout.recent_writes import RecentWrites
 
 @final
-class Stamps:
+class Timestamps:
     recent: RecentWrites | None
 
     def set_identity(

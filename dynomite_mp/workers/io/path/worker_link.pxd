@@ -1,4 +1,4 @@
-# Declarations of shard_link.pyx: the pair of ring buffers between this io worker and another.
+# Declarations of worker_link.pyx: the pair of ring buffers between this io worker and another.
 cimport cython
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
 
@@ -9,10 +9,10 @@ from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.workers.links.request cimport Request, SlotQueue
 
 cdef enum:
-    SHARD_NOTHING = 0               # what next_record() found
-    SHARD_TOOK_REQUEST = 1
-    SHARD_TOOK_REPLY = 2
-    SHARD_SKIP = 3                  # already handled or useless: call done_record() and continue
+    LINK_NOTHING = 0               # what next_record() found
+    LINK_TOOK_REQUEST = 1
+    LINK_TOOK_REPLY = 2
+    LINK_SKIP = 3                  # already handled or useless: call done_record() and continue
 
     OFFERED = 0                     # what became of a request or reply
     OFFER_FULL = 1
@@ -25,7 +25,7 @@ cdef enum:
 
 
 @cython.final
-cdef class ShardLink:
+cdef class WorkerLink:
     cdef readonly int peer_index
     cdef uint32_t flags             # of the request that next_record() gave
     cdef uint32_t reply_status      # of the reply that it gave

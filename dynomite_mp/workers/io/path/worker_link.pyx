@@ -1,11 +1,11 @@
-"""The link between two io workers. It carries requests for a shard to the worker that owns it, and their replies.
+"""The link between two io workers. It carries requests for a key to the worker that owns it, and their replies.
 
 A link has one SPSC ring buffer in each direction. It keeps the requests that await a reply, and the replies that found
 the ring buffer full. It knows neither clients nor datastores: the request path takes records from it and hands requests
 to it.
 
-    this worker --- SHARD_REQUEST(req_id, flags, deadline, original bytes) ---> worker that owns the shard
-                <-- SHARD_REPLY(req_id, status, reply bytes) ------------------
+    this worker --- WORKER_REQUEST(req_id, flags, deadline, original bytes) ---> worker that owns the key
+                <-- WORKER_REPLY(req_id, status, reply bytes) ------------------
 
 Invariants:
 - req_id = boot << 48 | position in `waiting`, so a reply to a predecessor of this process or to an expired request is
@@ -18,8 +18,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from dynomite_mp.ipc.message_codec cimport (
-    HEAD_BYTES_MAX, MESSAGE_SHARD_REPLY, MESSAGE_SHARD_REQUEST, ShardReply, ShardRequest, decode_shard_reply,
-    decode_shard_request, encode_shard_reply_head, encode_shard_request_head,
+    HEAD_BYTES_MAX, MESSAGE_WORKER_REPLY, MESSAGE_WORKER_REQUEST, WorkerReply, WorkerRequest, decode_worker_reply,
+    decode_worker_request, encode_worker_reply_head, encode_worker_request_head,
 )
 from dynomite_mp.ipc.counters cimport SlabWriter
 from dynomite_mp.ipc.ring cimport SPILL_BIT, SpscRing
@@ -37,7 +37,7 @@ cdef enum:
 cdef bytes SPILL_FAILED = WIRE_ERRORS["spill_failed"].line
 
 
-cdef class ShardLink:
+cdef class WorkerLink:
     """`spill` stores values above the ring buffer's record limit (ipc.spill). `boot` is this process's boot count."""
 
     def __init__(self, int peer_index, SpscRing outbound, SpscRing inbound, *, doorbell, spill, ring_index,
@@ -61,7 +61,7 @@ cdef class ShardLink:
         buf_free(&self.reads)
 
     def __repr__(self):
-        return (f"<ShardLink io[{self.peer_index}] waiting={slots_len(&self.waiting)}"
+        return (f"<WorkerLink io[{self.peer_index}] waiting={slots_len(&self.waiting)}"
                 f" overflow={buf_len(&self.overflow)}>")
 
     cdef int send_request(self, Request* request, uint32_t flags, uint64_t now_ns, uint64_t timeout_ns,
@@ -76,13 +76,13 @@ cdef class ShardLink:
         slot = slots_push(&self.waiting)
         if slot == NULL:
             raise MemoryError
-        head_len = encode_shard_request_head(head, self.id_high | (self.waiting.tail - 1), flags,
+        head_len = encode_worker_request_head(head, self.id_high | (self.waiting.tail - 1), flags,
                                              (now_ns + timeout_ns) // 1000000, <uint32_t>n)
         offered = OFFER_FULL
         if buf_len(&self.overflow) == 0:
-            offered = self.offer(MESSAGE_SHARD_REQUEST, head, head_len, p, n)
+            offered = self.offer(MESSAGE_WORKER_REQUEST, head, head_len, p, n)
         if offered == OFFER_FULL and must_go:
-            offered = self.keep(MESSAGE_SHARD_REQUEST, head, head_len, p, n)
+            offered = self.keep(MESSAGE_WORKER_REQUEST, head, head_len, p, n)
         if offered != OFFERED:
             self.waiting.tail -= 1
             return offered
@@ -97,14 +97,14 @@ cdef class ShardLink:
 
     cdef int send_reply(self, Request* request, const char* p, size_t n) except -1:
         cdef char head[HEAD_BYTES_MAX]
-        cdef size_t head_len = encode_shard_reply_head(head, request.origin_id, request.reply_marks, <uint32_t>n)
+        cdef size_t head_len = encode_worker_reply_head(head, request.origin_id, request.reply_marks, <uint32_t>n)
         cdef int offered = OFFER_FULL
         if buf_len(&self.overflow) == 0:
-            offered = self.offer(MESSAGE_SHARD_REPLY, head, head_len, p, n)
+            offered = self.offer(MESSAGE_WORKER_REPLY, head, head_len, p, n)
         if offered == OFFER_FAILED:
             return self.send_reply(request, SPILL_FAILED, len(SPILL_FAILED))
         if offered == OFFER_FULL:
-            self.keep(MESSAGE_SHARD_REPLY, head, head_len, p, n)
+            self.keep(MESSAGE_WORKER_REPLY, head, head_len, p, n)
         return 0
 
     cdef int keep(self, uint32_t type, const char* head, size_t head_len, const char* p, size_t n) except -1:
@@ -161,41 +161,41 @@ cdef class ShardLink:
         cdef uint32_t type
         cdef const char* data
         cdef size_t size
-        cdef ShardRequest asked
-        cdef ShardReply answered
+        cdef WorkerRequest asked
+        cdef WorkerReply answered
         cdef int found = self.inbound.c_peek(&type, &data, &size)
         if found == 0:
-            return SHARD_NOTHING
+            return LINK_NOTHING
         if found < 0:
             raise ValueError(f"ring from io worker {self.peer_index} is corrupt")
         if type & SPILL_BIT:
             self.spill_record = data[:size]
             self.spilled = self.spill.read(self.spill_record)
             if self.spilled is None:
-                return SHARD_SKIP           # handled before this process's predecessor died
+                return LINK_SKIP           # handled before this process's predecessor died
             type &= ~<uint32_t>SPILL_BIT
             data = self.spilled
             size = len(self.spilled)
-        if type == MESSAGE_SHARD_REQUEST and decode_shard_request(data, size, &asked):
+        if type == MESSAGE_WORKER_REQUEST and decode_worker_request(data, size, &asked):
             request[0] = request_new()
             if request[0] == NULL:
                 raise MemoryError
             request[0].refs = 1
-            request[0].shard = <unsigned char>(self.peer_index + 1)
+            request[0].worker = <unsigned char>(self.peer_index + 1)
             request[0].origin_id = asked.req_id
             request[0].size = asked.request_len
             self.flags = asked.flags
             p[0] = asked.request
             n[0] = asked.request_len
-            return SHARD_TOOK_REQUEST
-        if type == MESSAGE_SHARD_REPLY and decode_shard_reply(data, size, &answered):
+            return LINK_TOOK_REQUEST
+        if type == MESSAGE_WORKER_REPLY and decode_worker_reply(data, size, &answered):
             request[0] = self.take(answered.req_id)
             self.reply_status = answered.status
             p[0] = answered.reply
             n[0] = answered.reply_len
-            return SHARD_TOOK_REPLY if request[0] != NULL else SHARD_SKIP
+            return LINK_TOOK_REPLY if request[0] != NULL else LINK_SKIP
         self.other_record(type, data[:size])
-        return SHARD_SKIP
+        return LINK_SKIP
 
     cdef int done_record(self) except -1:
         if self.spill_record is not None:

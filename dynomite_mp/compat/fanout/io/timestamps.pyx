@@ -1,6 +1,6 @@
 """Gives each write under fan-out an id and a timestamp, and carries both between nodes.
 
-    a client's write  --stamp--> id and timestamp --describe_write--> the extension of its frames, and its hints
+    a client's write  --timestamp--> id and timestamp --describe_write--> the extension of its frames, and its hints
     a peer's write    --adopt--> the same id and timestamp. A write of a Netflix Dynomite node gets new ones
 
 Invariants: two deliveries of one write have the same id; this node's clock is above every timestamp that it has seen.
@@ -13,7 +13,7 @@ from dynomite_mp.compat.fanout.clock cimport HybridClock
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.ipc.clock cimport unix_ns
 from dynomite_mp.protocol.dnode.header cimport (
-    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_STAMP, Extension, encode_extension,
+    EXTENSION_ORIGIN, EXTENSION_RESENT, EXTENSION_TIMESTAMP, Extension, encode_extension,
 )
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.source_conn cimport SourceConn
@@ -41,7 +41,7 @@ cdef inline bint is_other_mark(uint64_t origin_worker, Owners owners) noexcept:
     return origin_worker >> DATACENTER_SHIFT not in (0, owners.table.dc_mark)
 
 
-cdef class Stamps:
+cdef class Timestamps:
     def __cinit__(self, DataPath path, Owners owners, State state):
         self.path = path
         self.owners = owners
@@ -51,19 +51,19 @@ cdef class Stamps:
         self.node_id, self.boot_id = node_id, boot_id
         self.clock, self.on_skew = HybridClock(skew_max_ms, shift_ms), on_skew
 
-    cdef void stamp(self, Request* request, const char* p, size_t n) noexcept:
+    cdef void timestamp(self, Request* request, const char* p, size_t n) noexcept:
         """Make this node the origin of the write p[:n]."""
         self.sequence += 1
-        request.stamp = self.clock.now(unix_ns())
+        request.timestamp = self.clock.now(unix_ns())
         request.conflict = <uint8_t>self.path.protocol.effect_conflict(p, n)
         request.id.origin_node = self.node_id
         request.id.origin_boot = self.boot_id
-        request.id.origin_worker = self.owners.shard_index | self.owners.table.dc_mark << DATACENTER_SHIFT
+        request.id.origin_worker = self.owners.worker_index | self.owners.table.dc_mark << DATACENTER_SHIFT
         request.id.sequence = self.sequence
 
     cdef void restamp(self, Request* request, const char* p, size_t n) noexcept:
         """Give a write the time of its execution. It keeps its id, by which replicas recognise a repetition."""
-        request.stamp = self.clock.now(unix_ns())
+        request.timestamp = self.clock.now(unix_ns())
         request.conflict = <uint8_t>self.path.protocol.effect_conflict(p, n)
 
     cdef bint is_remote(self, const Extension* extension) noexcept:
@@ -72,12 +72,13 @@ cdef class Stamps:
 
     cdef int adopt(self, Request* request, const Extension* extension) except -1:
         """Take a write's id and timestamp from a peer's frame. A timestamp that is too far ahead is replaced."""
-        cdef uint64_t now_ns, clock = max(extension.clock, extension.stamp)
-        if not (self.state.fans_out and extension.fields & EXTENSION_STAMP and extension.fields & EXTENSION_ORIGIN):
+        cdef uint64_t now_ns, clock = max(extension.clock, extension.timestamp)
+        if not (self.state.fans_out and extension.fields & EXTENSION_TIMESTAMP and extension.fields & EXTENSION_ORIGIN):
             return 0
         now_ns = unix_ns()
         self.follow(request.client, clock)
-        request.stamp = extension.stamp if extension.stamp <= self.clock.limit(now_ns) else self.clock.now(now_ns)
+        request.timestamp = (
+            extension.timestamp if extension.timestamp <= self.clock.limit(now_ns) else self.clock.now(now_ns))
         request.marks = extension.flags & EXTENSION_RESENT
         request.conflict = <uint8_t>extension.conflict_class
         request.id.origin_node = extension.origin_node
@@ -91,12 +92,12 @@ cdef class Stamps:
     cdef bint admit(self, const Request* request, list keys) except -1:
         """Return whether this node's datastore is to execute a write that has a timestamp."""
         return self.recent is None or not request.is_write or self.recent.admit(
-            keys, request.stamp, id_of(request), request.conflict, request.marks & EXTENSION_RESENT != 0,
+            keys, request.timestamp, id_of(request), request.conflict, request.marks & EXTENSION_RESENT != 0,
             is_other_mark(request.id.origin_worker, self.owners))
 
     cdef int not_executed(self, const Request* request) except -1:
         """The datastore has not executed an admitted write, so its hint must not count as a duplicate."""
-        if request.stamp and self.recent is not None:
+        if request.timestamp and self.recent is not None:
             self.recent.forget(id_of(request))
         return 0
 
@@ -111,11 +112,11 @@ cdef class Stamps:
         """Point `data` at the extension of a write's frame, and return its length."""
         cdef Extension extension
         memset(&extension, 0, sizeof(Extension))
-        extension.fields = EXTENSION_STAMP | EXTENSION_ORIGIN
+        extension.fields = EXTENSION_TIMESTAMP | EXTENSION_ORIGIN
         extension.protocol = 2 + request.group
         extension.clock = self.clock.last
         extension.flags = request.marks
-        extension.stamp = request.stamp
+        extension.timestamp = request.timestamp
         extension.origin_node = request.id.origin_node
         extension.origin_boot = request.id.origin_boot
         extension.origin_worker = request.id.origin_worker

@@ -1,4 +1,4 @@
-"""Writes have an id and a stamp that travel with them; a replica decides by them what its datastore gets."""
+"""Writes have an id and a timestamp that travel with them; a replica decides by them what its datastore gets."""
 
 import time
 from collections.abc import AsyncIterator
@@ -16,7 +16,7 @@ from dynomite_mp.protocol.dnode.header import (
     EXTENSION_RESENT,
 )
 from tests.unit.workers.io.replica_stage import BOOT_ID, NODE_ID, ReplicaStage, words
-from tests.unit.workers.io.stamped_writes import COMMUTE, ORDERED, OTHER, OVERWRITE, applied, extension, now, told
+from tests.unit.workers.io.timestamped_writes import COMMUTE, ORDERED, OTHER, OVERWRITE, applied, extension, now, told
 
 
 def said(frame: DnodeFrame) -> ExtensionFields:
@@ -41,7 +41,7 @@ async def copies(stage: ReplicaStage) -> list[DnodeFrame]:
     return [await peer.request() for peer in stage.peers]
 
 
-async def test_all_copies_of_a_write_have_one_id_and_stamp(stage: ReplicaStage) -> None:
+async def test_all_copies_of_a_write_have_one_id_and_timestamp(stage: ReplicaStage) -> None:
     client = await stage.client()
     before = now()
     client.send("INCR", "k")
@@ -51,7 +51,7 @@ async def test_all_copies_of_a_write_have_one_id_and_stamp(stage: ReplicaStage) 
     assert (first[0].origin_node, first[0].origin_boot, first[0].conflict_class) == (NODE_ID, BOOT_ID, COMMUTE)
     assert second[0].conflict_class == OVERWRITE
     assert second[0].sequence == first[0].sequence + 1
-    assert before <= first[0].stamp < second[0].stamp <= now() + 1
+    assert before <= first[0].timestamp < second[0].timestamp <= now() + 1
 
 
 async def test_reads_and_c_nodes_get_bare_frames(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ async def test_reads_and_c_nodes_get_bare_frames(tmp_path: Path) -> None:
         client = await stage.client()
         client.send("SET", "k", "v")
         c_frame, our_frame = await copies(stage)
-        assert c_frame.data == b"d" and said(our_frame).stamp
+        assert c_frame.data == b"d" and said(our_frame).timestamp
 
 
 async def test_a_relative_expiry_is_made_absolute_once(stage: ReplicaStage) -> None:
@@ -76,14 +76,14 @@ async def test_a_relative_expiry_is_made_absolute_once(stage: ReplicaStage) -> N
     assert [words(frame) for frame in await copies(stage)] == [mine, mine]
 
 
-async def test_a_record_of_a_missed_write_has_its_id_and_stamp(stage: ReplicaStage) -> None:
+async def test_a_record_of_a_missed_write_has_its_id_and_timestamp(stage: ReplicaStage) -> None:
     await stage.peers[0].stop()
     await stage.until(lambda: not stage.mesh.all_up())
     client = await stage.client()
     client.send("INCR", "k")
     copy = said(await stage.peers[1].request())
     _name, fields = await stage.record()
-    assert fields[2:8] == (NODE_ID, BOOT_ID, copy.origin_worker, copy.sequence, copy.stamp, COMMUTE)
+    assert fields[2:8] == (NODE_ID, BOOT_ID, copy.origin_worker, copy.sequence, copy.timestamp, COMMUTE)
 
 
 # ---- as a replica
@@ -101,12 +101,12 @@ async def test_an_older_overwrite_is_skipped_if_it_is_a_hint(stage: ReplicaStage
 
 async def test_a_second_delivery_is_skipped(stage: ReplicaStage) -> None:
     peer = await stage.asking_peer()
-    stamp = now()
-    await applied(stage, peer, "INCR", "k", data=extension(stamp, COMMUTE, 7))
-    again = extension(stamp, COMMUTE, 7, flags=EXTENSION_RESENT)
+    timestamp = now()
+    await applied(stage, peer, "INCR", "k", data=extension(timestamp, COMMUTE, 7))
+    again = extension(timestamp, COMMUTE, 7, flags=EXTENSION_RESENT)
     reply = await told(stage, peer, "INCR", "k", data=again)
     assert reply.payload == b"+OK\r\n" and marks(reply) == 0
-    await applied(stage, peer, "INCR", "k", data=extension(stamp, COMMUTE, 8))
+    await applied(stage, peer, "INCR", "k", data=extension(timestamp, COMMUTE, 8))
 
 
 async def test_what_comes_again_is_applied_when_its_id_is_new(stage: ReplicaStage) -> None:
@@ -118,7 +118,7 @@ async def test_what_comes_again_is_applied_when_its_id_is_new(stage: ReplicaStag
     await told(stage, peer, "LPUSH", "l", "x", data=again)
 
 
-async def test_a_write_of_a_c_node_gets_a_stamp_here(stage: ReplicaStage) -> None:
+async def test_a_write_of_a_c_node_gets_a_timestamp_here(stage: ReplicaStage) -> None:
     peer = await stage.asking_peer(DNODE_VERSION_C)
     await applied(stage, peer, "SET", "k", "v", data=b"d")
     ours = await stage.asking_peer()
@@ -130,11 +130,11 @@ async def test_a_datastore_that_is_not_there_has_not_executed_it(stage: ReplicaS
     peer = await stage.asking_peer()
     stage.store.drop_connections()
     await stage.until(lambda: not any(link.is_up for link in stage.links))
-    stamp = now()
-    reply = await told(stage, peer, "INCR", "k", data=extension(stamp, COMMUTE, 1))
+    timestamp = now()
+    reply = await told(stage, peer, "INCR", "k", data=extension(timestamp, COMMUTE, 1))
     assert said(reply).flags == EXTENSION_NOT_EXECUTED
     await stage.until(lambda: all(link.is_up for link in stage.links))
-    await applied(stage, peer, "INCR", "k", data=extension(stamp, COMMUTE, 1, flags=EXTENSION_RESENT))
+    await applied(stage, peer, "INCR", "k", data=extension(timestamp, COMMUTE, 1, flags=EXTENSION_RESENT))
 
 
 # ---- another datacenter's writes
@@ -142,15 +142,15 @@ async def test_a_datastore_that_is_not_there_has_not_executed_it(stage: ReplicaS
 
 async def test_a_write_of_another_datacenter_keeps_its_id_and_waits_for_all_racks(stage: ReplicaStage) -> None:
     peer = await stage.asking_peer()
-    stamp = now()
+    timestamp = now()
     peer.send(
-        hiredis.pack_command(("INCR", "k")), extension(stamp, COMMUTE, 5, flags=EXTENSION_RESENT), DNODE_REQ_FORWARD
+        hiredis.pack_command(("INCR", "k")), extension(timestamp, COMMUTE, 5, flags=EXTENSION_RESENT), DNODE_REQ_FORWARD
     )
     await stage.store.request()
     frames = await copies(stage)
     for frame in frames:
         copy = said(frame)
-        assert (copy.stamp, copy.origin_node, copy.sequence, copy.flags) == (stamp, OTHER, 5, EXTENSION_RESENT)
+        assert (copy.timestamp, copy.origin_node, copy.sequence, copy.flags) == (timestamp, OTHER, 5, EXTENSION_RESENT)
     stage.store.reply(b":7\r\n")
     stage.peers[0].reply(frames[0], b":7\r\n")
     await stage.until(lambda: stage.cell("peer_responses") == 1)
@@ -160,7 +160,7 @@ async def test_a_write_of_another_datacenter_keeps_its_id_and_waits_for_all_rack
     await stage.peers[1].stop()  # its miss is on record
     assert (await peer.reply()).payload == b":7\r\n"
     name, fields = await stage.record()
-    assert name == "hint" and fields[2] == OTHER and fields[5:7] == (5, stamp)
+    assert name == "hint" and fields[2] == OTHER and fields[5:7] == (5, timestamp)
 
 
 async def test_what_the_own_datastore_need_not_have_goes_to_the_other_racks_as_it_is(stage: ReplicaStage) -> None:
@@ -169,7 +169,7 @@ async def test_what_the_own_datastore_need_not_have_goes_to_the_other_racks_as_i
     await applied(stage, peer, "SET", "k", "new", data=extension(newest, OVERWRITE, 2))
     peer.send(hiredis.pack_command(("APPEND", "k", "x")), extension(newest - 5, ORDERED, 1), DNODE_REQ_FORWARD)
     frames = await copies(stage)
-    assert [(said(frame).stamp, said(frame).sequence) for frame in frames] == [(newest - 5, 1)] * 2
+    assert [(said(frame).timestamp, said(frame).sequence) for frame in frames] == [(newest - 5, 1)] * 2
 
 
 # ---- the clock
@@ -181,7 +181,7 @@ async def test_a_faster_nodes_clock_is_followed(stage: ReplicaStage) -> None:
     assert 2900 < stage.fanout.clock_ahead_ms() <= 3000
     client = await stage.client()
     client.send("SET", "other", "v")
-    assert said((await copies(stage))[0]).stamp > now(2900)
+    assert said((await copies(stage))[0]).timestamp > now(2900)
 
 
 async def test_a_slower_coordinator_is_told_the_time(stage: ReplicaStage) -> None:
@@ -204,7 +204,7 @@ async def test_a_reply_tells_the_time_too(stage: ReplicaStage) -> None:
     await stage.until(lambda: stage.fanout.clock_ahead_ms() > 1800)
 
 
-async def test_a_clock_too_far_ahead_is_reported_and_its_stamp_replaced(stage: ReplicaStage) -> None:
+async def test_a_clock_too_far_ahead_is_reported_and_its_timestamp_replaced(stage: ReplicaStage) -> None:
     peer = await stage.asking_peer()
     await applied(stage, peer, "SET", "k", "v", data=extension(now(3_600_000), OVERWRITE, 1))
     assert stage.skews == ["peer"] and stage.cell("clock_skews") == 1
@@ -222,7 +222,7 @@ async def key(peer: Any, name: str) -> Any:
 
 
 async def test_with_c_nodes_far_away_requests_go_as_they_are(stage: ReplicaStage) -> None:
-    stage.fanout.state.has_c_nodes = True
+    stage.fanout.state.has_netflix_nodes = True
     client = await stage.client()
     for command in ([b"RESTORE", b"k", b"1000", b"bytes"], [b"SETNX", b"k", b"v"], [b"LPOP", b"k"]):
         client.send(*command)

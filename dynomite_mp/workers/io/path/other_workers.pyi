@@ -1,11 +1,11 @@
 from typing import final
 
-from dynomite_mp.workers.io.path.shard_link import ShardLink
+from dynomite_mp.workers.io.path.worker_link import WorkerLink
 
 @final
-class Shards:
+class OtherWorkers:
     """Passes requests between io workers."""
 
-    def connect(self, index: int, link: ShardLink) -> None:
+    def connect(self, index: int, link: WorkerLink) -> None:
         """Register the link to another io worker."""
     def open(self) -> None: ...

@@ -1,4 +1,4 @@
-# Declarations of stamps.pyx: the id and the timestamp of a write under fan-out.
+# Declarations of timestamps.pyx: the id and the timestamp of a write under fan-out.
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
@@ -11,7 +11,7 @@ from dynomite_mp.workers.links.request cimport Request
 
 
 @cython.final
-cdef class Stamps:
+cdef class Timestamps:
     cdef DataPath path
     cdef Owners owners
     cdef State state
@@ -23,7 +23,7 @@ cdef class Stamps:
     cdef object on_skew             # called with the address of a node whose clock is too far ahead
     cdef char[EXTENSION_MOST] outgoing
 
-    cdef void stamp(self, Request* request, const char* p, size_t n) noexcept
+    cdef void timestamp(self, Request* request, const char* p, size_t n) noexcept
     cdef void restamp(self, Request* request, const char* p, size_t n) noexcept
     cdef bint is_remote(self, const Extension* extension) noexcept
     cdef int adopt(self, Request* request, const Extension* extension) except -1

@@ -7,7 +7,7 @@ from dynomite_mp.ipc.ring import SpscRing
 from dynomite_mp.ipc.spill import SpillDirectory
 
 @final
-class ShardLink:
+class WorkerLink:
     """The ring buffers to and from another io worker. `other_record(type, payload)` gets all other messages."""
 
     def __init__(

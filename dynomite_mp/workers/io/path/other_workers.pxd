@@ -1,16 +1,16 @@
-# Declarations of shards.pyx: passes requests between io workers.
+# Declarations of other_workers.pyx: passes requests between io workers.
 cimport cython
 from dynomite_mp.workers.io.path.answers cimport Answers
 from dynomite_mp.workers.io.path.owners cimport Owners
 from dynomite_mp.workers.io.path.placing cimport Place
-from dynomite_mp.workers.io.path.shard_link cimport ShardLink
+from dynomite_mp.workers.io.path.worker_link cimport WorkerLink
 from dynomite_mp.workers.io.path.steps cimport Steps
 from dynomite_mp.workers.links.hooks cimport DataPath
 from dynomite_mp.workers.links.request cimport Request
 
 
 @cython.final
-cdef class Shards:
+cdef class OtherWorkers:
     cdef DataPath path
     cdef Steps steps
     cdef Owners owners
