@@ -44,13 +44,6 @@ OTHER_VERSION: Final = "DUMP payload version"
 T = TypeVar("T")
 
 
-class _Fallback(NamedTuple):
-    """The form to use for dumps of a version that the target has refused."""
-
-    version: int
-    form: int
-
-
 @dataclass(slots=True)
 class Tally:
     written: int = 0
@@ -273,7 +266,7 @@ class Target(ABC):
 
 class RedisTarget(Target):
     def __init__(self, cluster: Cluster, consistency: str, progress: Progress) -> None:
-        self._first_forms: dict[int, _Fallback] = {}  # by type
+        self._first_forms: dict[int, tuple[int, int]] = {}  # by type: the version that was refused, the form to use
         self.datastore_ids: set[str] = set()
         """Of the first node that was written to."""
         super().__init__(cluster, consistency, progress)
@@ -303,8 +296,9 @@ class RedisTarget(Target):
             raise _Unwritable("its name is longer than the cluster's max_value_bytes")
         if not dump:
             return _Write(entry, COMMANDS, [request_of((b"UNLINK", key))])
-        if dump[0] in self._first_forms and version_of(dump) == self._first_forms[dump[0]].version:
-            form = max(form, self._first_forms[dump[0]].form)
+        refused_version, first_form = self._first_forms.get(dump[0], (None, form))
+        if refused_version is not None and version_of(dump) == refused_version:
+            form = max(form, first_form)
         if dump[0] in self._portable_types:
             form = max(form, PORTABLE)  # a node that converts a refused version drops the counters without an error
         payload = dump if form == NATIVE and not (dump[0] and has_ambiguous_element(dump)) else None
@@ -351,7 +345,7 @@ class RedisTarget(Target):
         entry = write.entry
         if write.form < COMMANDS and not error.startswith("NOPERM"):
             if OTHER_VERSION in error:
-                self._first_forms[entry.dump[0]] = _Fallback(version_of(entry.dump), write.form + 1)
+                self._first_forms[entry.dump[0]] = version_of(entry.dump), write.form + 1
             return self._encode_all([(entry, write.form + 1)])
         if "hpexpireat" in error.lower():
             error = "the datastore has no expiring hash fields; --drop-field-expiries makes them permanent"

@@ -106,14 +106,9 @@ class IoWorker(Worker):
         self._key = node_key(config)
         self._serve_clients()
         self._mesh = PeerMesh(
-            self._path,
-            self._loop,
-            connections=config.local_peer_connections,
-            bind_host=config.dyn_listen.host,
-            key=self._key,
-            is_secured=secured_by(config.secure_server_option),
-            on_change=self._on_peer_change,
-        )
+            self._path, self._loop, connections=config.local_peer_connections, bind_host=config.dyn_listen.host,
+            key=self._key, is_secured=secured_by(config.secure_server_option), on_change=self._on_peer_change,
+        )  # fmt: skip
         self._mode = ReplicationMode(
             context, self._path, self._mesh, self._log, self._broadcasts, self.proxies, self._follow_mode
         )

@@ -77,7 +77,7 @@ cdef class WorkerLink:
         if slot == NULL:
             raise MemoryError
         head_len = encode_worker_request_head(head, self.id_high | (self.waiting.tail - 1), flags,
-                                             (now_ns + timeout_ns) // 1000000, <uint32_t>n)
+                                              (now_ns + timeout_ns) // 1000000, <uint32_t>n)
         offered = OFFER_FULL
         if buf_len(&self.overflow) == 0:
             offered = self.offer(MESSAGE_WORKER_REQUEST, head, head_len, p, n)
