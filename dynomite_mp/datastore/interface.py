@@ -21,6 +21,8 @@ FUNCTIONS: Final = RESERVED + b"functions"
 """Stands for the function libraries, among dirty keys and in the writes that copy them."""
 ALL_KEYS: Final = RESERVED + b"*"
 """Among dirty or changed keys: there are more, and only a full sync finds them."""
+WRONG_CLOCK_MS, UNREAD_CLOCK_MS = 1 << 62, 1 << 61
+"""Times beyond every deadline: the datastore's clock was wrong, or it has expired keys while no node read its clock."""
 TimedWrite = tuple[Any, ...]
 """A timestamp, a write, and any fields of the caller."""
 WHEN: Final = 0
@@ -235,8 +237,8 @@ class Datastore(Protocol):
         """Raises DatastoreTrouble if another client has removed the record. Keys that were read outside a transaction
         count only after this, because a flushed datastore answers that all of them are missing."""
 
-    def may_expire_early(self, skew_ms: int) -> Job[bool]:
-        """Whether it may be expiring keys early, or may have done so before the node started, by a clock of its own."""
+    def may_expire_early(self, skew_ms: int) -> Job[int]:
+        """Return WRONG_CLOCK_MS or UNREAD_CLOCK_MS if its own clock may have expired keys early, and otherwise 0."""
 
     def touch(self, keys: Iterable[bytes]) -> Job[None]:
         """Marks keys as recently used."""

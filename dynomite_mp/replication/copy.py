@@ -104,7 +104,7 @@ class Copier:
         self._own_source = source
         self.goal = Goal.NONE
         self.is_idle = False  # `next_job` has nothing to do until a key is dirty
-        self.progress = 1
+        self.progress = 1  # fetching a refused value again is none
         self.library_copies = 0  # how often the source's function libraries have replaced the receiver's
         self._pager = Pager[Values]()
         self._passes: Sequence[Pass] = ()
@@ -277,7 +277,7 @@ class Copier:
         status = env.peers.status_of(self._source, self._shard.name)
         received_ms = env.bulk.received_ms(self._source, (self._shard.name, VALUES))
         if (moved_ms := env.now_ms if status and status.is_reading else received_ms) > self._moved_ms:
-            self._moved_ms, self.progress = moved_ms, self.progress + 1
+            self._moved_ms, self.progress = moved_ms, self.progress + (not self.trouble)
         patience_ms = 2 * (env.heartbeat_ms if env.peers.is_current(self._source) else env.limits.silence_ms)
         is_stalled = env.now_ms > self._moved_ms + env.limits.timeout_ms * (1 + self._failures)
         if self._source != self._leader and (is_stalled or env.peers.all[self._source].has_ended):
@@ -298,7 +298,7 @@ class Copier:
             return
         if (whole := self._pager.join(values)) is None:
             return
-        values, self._asked, self.progress = whole, None, self.progress + 1
+        values, self._asked, self.progress = whole, None, self.progress + (not self.trouble)
         if values.is_void:
             if asked.fetch.which == Keys.CHANGED:
                 self._env.host.count("log_full_syncs")

@@ -181,10 +181,10 @@ class MemcacheStore:
         self._transactions.ahead_s = ahead_s if abs(ahead_s) > CLOCK_NOISE_S else 0
         return told
 
-    def may_expire_early(self, skew_ms: int) -> Job[bool]:
+    def may_expire_early(self, skew_ms: int) -> Job[int]:
         """memcached counts time by a monotonic clock."""
         yield from ()
-        return False
+        return 0
 
     # ---- entries
 

@@ -28,7 +28,6 @@ from dynomite_mp.datastore.redis.renames import copies_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
 from dynomite_mp.datastore.redis.transactions import HEADS, TOO_LONG, Full, Rejected, Transactions, trouble
-from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -50,6 +49,7 @@ QUERY_BYTES_LEAST: Final = 256 << 10  # with its overhead, it fits the lowest cl
 ARGUMENTS_MOST: Final = 7900  # of a call in a script
 TRIES, RETRY_EVERY = 2, 5  # the limit may have been raised meanwhile
 EARLIER: Final = -1  # in place of the sequence number of a key that was dirty before
+MOVE_NOTHING: Final = (b"", b"flushdb", b"flushall")
 REPLACING: Final = re.compile(rb"\*\d+\r\n\$\d\r\n(?:SET|MSET|DEL|UNLINK|RESTORE)\r\n", re.IGNORECASE)
 
 
@@ -233,7 +233,7 @@ def _note_rejection(
 def _single_key_writes(entry: Entry, applied: Applied) -> Entry:
     """During a sync, RENAME from a stale key would spoil a key that is already copied. Such keys are reloaded."""
     writes = [part for operation in entry.operations for write in operation[WRITES] for part in by_key(write)]
-    applied.has_moved_keys |= any(not write[KEYS] and write[COMMAND] not in (b"", FLUSH) for write in writes)
+    applied.has_moved_keys |= any(not write[KEYS] and name_of(write) not in MOVE_NOTHING for write in writes)
     return entry._replace(operations=[(0, 0, 0, None, writes, 0)])
 
 

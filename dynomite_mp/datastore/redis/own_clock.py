@@ -7,7 +7,14 @@ without a connection from the node. The second leaves no trace of the clock, so 
 import re
 from typing import Final
 
-from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, Job, StoreOptions
+from dynomite_mp.datastore.interface import (
+    UNREAD_CLOCK_MS,
+    WRONG_CLOCK_MS,
+    DatastoreTrouble,
+    Exchange,
+    Job,
+    StoreOptions,
+)
 from dynomite_mp.protocol.redis.requests import request
 
 TIME: Final = request(b"TIME")
@@ -23,30 +30,31 @@ class OwnClock:
         self.clock_ms = options.clock_ms
         self._has_run_alone = options.has_run_alone
         self._run_id: list[bytes] | None = None
-        self._has_expired_alone = self._is_wrong = False
-        self._skew_ms = 0
+        self._is_wrong = False
+        self._skew_ms = self._doubt_ms = 0
 
     def open(self) -> Job[None]:
         if self.is_read:
             server, *counts = yield Exchange(b"".join(ABOUT_ITS_RUN), len(ABOUT_ITS_RUN))
             is_new = self._has_run_alone if self._run_id is None else self._run_id != RUN_ID.findall(server)
-            self._has_expired_alone |= is_new and any(map(HAS_EXPIRED.search, counts))
+            if is_new and any(map(HAS_EXPIRED.search, counts)):
+                self._doubt_ms = self._doubt_ms or UNREAD_CLOCK_MS
             self._run_id = RUN_ID.findall(server)
 
-    def is_in_doubt(self, skew_ms: int, *, evicts: bool) -> Job[bool]:
+    def doubt(self, skew_ms: int, *, evicts: bool) -> Job[int]:
         """See Datastore.may_expire_early. A datastore that evicts promises to keep no key."""
         if not self.is_read:
-            return False
+            return 0
         self._skew_ms, before_ms = skew_ms, self.clock_ms()
         (time,) = yield Exchange(TIME, 1)
         self._is_wrong = self._differs(time, before_ms)
-        has_expired, self._has_expired_alone = self._has_expired_alone, False
-        return self._is_wrong or (has_expired and not evicts)
+        earlier_ms, self._doubt_ms = 0 if evicts else self._doubt_ms, 0
+        return WRONG_CLOCK_MS if self._is_wrong else earlier_ms
 
     def check(self, time: bytes, before_ms: int) -> None:
         """Take the reply to TIME behind a leader's transaction, whose entry could delete keys at the followers."""
         if self._skew_ms and not self._is_wrong and self._differs(time, before_ms):
-            self._has_expired_alone = True  # the clock may be right again at the next reading
+            self._doubt_ms = WRONG_CLOCK_MS  # the clock may be right again at the next reading
             raise DatastoreTrouble("its datastore's clock has jumped during a transaction, which is discarded")
 
     def _differs(self, time: bytes, before_ms: int) -> bool:

@@ -217,8 +217,8 @@ class RedisStore:
     def verify(self) -> Job[None]:
         return self._transactions.verify()
 
-    def may_expire_early(self, skew_ms: int) -> Job[bool]:
-        return self._own_clock.is_in_doubt(skew_ms, evicts=self.evicts)
+    def may_expire_early(self, skew_ms: int) -> Job[int]:
+        return self._own_clock.doubt(skew_ms, evicts=self.evicts)
 
     # ---- whole values
 

@@ -89,7 +89,8 @@ local ok, r = xpcall(body, function(e)
 end)
 %(last)b
 if ok and redis == own then return {table.concat(notes), r} end
-r = ok and 'ERR %(read_only)b' or tostring(r)
+local is_text, text = pcall(tostring, r)
+r = ok and 'ERR %(read_only)b' or is_text and type(text) == 'string' and text or 'ERR unknown error'
 return {table.concat(notes), r, line, {err = r, ignore_error_stats_update = is_counted}}
 """
 )

@@ -5,13 +5,17 @@
     reachable replicas that must reload or hand over keys      the leader serves them, and those keys may be lost
     none                                                       the leader gives the keys up
 
-Invariant: a key that is missing at this leader is deleted elsewhere only if no replica can supply it, or if the clocks
-of a majority were ahead.
+A leader that only could not read its datastore's clock takes the third row before the second. That happens at every
+restart of a node with an external Redis, which must not stop a shard whose majority is running.
+
+Invariant: otherwise a key that is missing at this leader is deleted elsewhere only if no replica can supply it, or if
+the clocks of a majority were ahead.
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS, WRONG_CLOCK_MS
 from dynomite_mp.protocol.log.entries import SEQ
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Status
 from dynomite_mp.replication.log.shards import Shard
@@ -25,12 +29,20 @@ class Suppliers(NamedTuple):
     """A replica with a right clock may have keys that it cannot supply."""
 
 
-def suppliers(shard: Shard, statuses: Mapping[str, Status], decision: Decision, *, is_cache: bool) -> Suppliers:
+def joined_doubts(*times_ms: int) -> int:
+    """Return the time up to which keys may have expired early. An unread clock must not hide a wrong one."""
+    doubts = set(times_ms) - {0}
+    return WRONG_CLOCK_MS if doubts > {UNREAD_CLOCK_MS} else max(times_ms)
+
+
+def suppliers(
+    shard: Shard, statuses: Mapping[str, Status], decision: Decision, expired_ms: int, *, is_cache: bool
+) -> Suppliers:
     others = {member: one for member, one in statuses.items() if one.handicap != Handicap.EXPIRED_EARLY}
     able = {member: one for member, one in others.items() if _may_catch_up(one)}
     if whole := [member for member, one in able.items() if not (one.is_dirty or one.unmerged)]:
         return Suppliers(whole, are_whole=True)
-    if is_cache or len(statuses) - len(others) >= shard.majority:
+    if is_cache or len(statuses) - len(others) >= shard.majority or (able and expired_ms == UNREAD_CLOCK_MS):
         return Suppliers(list(able))
     if absent := [one for one in shard.members if one not in statuses and one not in decision.lost]:
         return Suppliers(absent, are_whole=True)

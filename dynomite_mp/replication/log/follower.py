@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.hand_over import HandOver
+from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
@@ -227,7 +227,7 @@ class Follower:
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
         has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.has_prior_keys and needs_sync)
-        if has_own and not self._has_handed_over:
+        if (has_own or has_lost_entries(copy, fork)) and not self._has_handed_over:
             if self._hand_over is None:
                 self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, fork)
             if not self._hand_over.is_done:

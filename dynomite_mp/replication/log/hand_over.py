@@ -47,6 +47,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, MERGE_OPERATIONS, VALUES, LogInfo, Replies
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -65,6 +66,12 @@ DROPS_COPIED: Final = (
     "shard %s: the copied files have %d entries that were answered without a majority. They are dropped, because the "
     "leader may have merged them already"
 )
+
+
+def has_lost_entries(copy: LocalCopy, fork: int) -> bool:
+    """Tell whether the datastore has early replies' writes whose entries a damaged log has lost."""
+    since = copy.dirty.get(ALL_KEYS, 0)
+    return 0 < copy.ballot.unmerged_from <= since and since > fork and not copy.ballot.remembers
 
 
 class HandOver:
@@ -115,6 +122,9 @@ class HandOver:
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
+        self._has_lost_entries = not self._is_following and has_lost_entries(copy, fork)
+        if self._has_lost_entries:
+            self._note_gap()
 
     def _skip_flushed(self, place: int, after: int) -> int:
         """Return the entry before the last flush of a cache. Send that flush if the log has dropped it."""
@@ -146,7 +156,7 @@ class HandOver:
             "sides wrote, only the later value stays. Raise hint_log_bytes_max",
             self._name,
         )
-        if copy.has_position and copy.log.acknowledged_after <= self._after:
+        if copy.has_position and copy.log.acknowledged_after <= self._after and not self._has_lost_entries:
             self._changed_from = b""
         elif copy.has_position and self._may_send_all:
             self._cursor = 0

@@ -37,6 +37,7 @@ from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
+from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk, Limits
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in
@@ -63,9 +64,8 @@ class LocalCopy:
     def __init__(self, name: str, datastore: Datastore, disk: Disk, origins_most: int, has_crashed: bool) -> None:
         self.name, self.datastore = name, datastore
         self.log = EntryLog(disk, datastore)
-        self._disk = disk
+        self._disk, self.scratch = disk, disk.scratch
         self._later_logs = LaterLogs(name, datastore)
-        self.scratch = disk.scratch
         self._origins_most = origins_most
         self.contents = Contents.LOST
         self._remains = Remains.NOTHING
@@ -80,7 +80,7 @@ class LocalCopy:
         self.clock_ms = self.expired_ms = 0  # see Record
         self.cluster: bytes | None = None  # see Record
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
-        self.expires_early = False  # at the last reading of the datastore's clock, so a reload would be in vain
+        self.expires_early = 0  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.has_moved_keys = False  # an entry has moved keys that it does not name
@@ -202,13 +202,13 @@ class LocalCopy:
             self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
 
     def note_early_expiry(self, until_ms: int) -> None:
-        self.expired_ms, self.expiry_doubts = max(self.expired_ms, until_ms), self.expiry_doubts + 1
+        self.expired_ms, self.expiry_doubts = joined_doubts(self.expired_ms, until_ms), self.expiry_doubts + 1
 
     def read_datastore_clock(self, skew_ms: int, *, is_repeated: bool = False) -> Job[None]:
         """Check the datastore's clock. If `is_repeated`, only a newly wrong one is a doubt, so a copy can go on."""
         before, self.expires_early = self.expires_early, (yield from self.datastore.may_expire_early(skew_ms))
-        if self.expires_early and not (before and is_repeated):
-            self.note_early_expiry(UNLIMITED)
+        if self.expires_early and not (before >= self.expires_early and is_repeated):
+            self.note_early_expiry(self.expires_early)
             yield from self.save()
 
     # ---- the record
@@ -361,17 +361,17 @@ class LocalCopy:
         if record.seq <= last and (not record.seq or self.log.term_at(record.seq) == record.term):
             yield from self._replay(record.seq) if record.seq < last else ()
             return
-        term = self.log.term
-        # The process has ended between the transaction and the log.
+        term, is_cut = self.log.term, self.log.was_damaged and role_of(record.term) is Role.ISOLATED_LEADER
+        # The process has ended between the transaction and the log. A cut entry may have been answered, however.
         is_next = record.previous == last < record.seq and record.previous_term in (None, term)
         continues_log = record.term == term or is_later_epoch(record.term, term) or self.ballot.unmerged_from > last
         is_prepared = record.seq == 1 and self.ballot.floor == (record.term, 1)  # by a move, which writes no entry
         if record.seq > last and not (is_next or is_prepared):
             self._doubt("its log ends before the stored position")
-        if is_next or (self.ballot.unmerged_from and record.seq > last and continues_log):
+        if is_next or (self.ballot.unmerged_from and record.seq > last and (continues_log or is_cut)):
             self.contents = max(self.contents, Contents.AHEAD)
             self._ahead = (record.term, record.seq) if role_of(record.term) is LEADER else self._ahead
-            self.mark_dirty([ORIGINS, *(record.journal if is_next else [ALL_KEYS])], last + 1)
+            self.mark_dirty([ORIGINS, *(record.journal if is_next and not is_cut else [ALL_KEYS])], last + 1)
         elif self.ballot.unmerged_from:
             self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
         else:  # the datastore's position is verified by its keys, so the log goes on from there

@@ -721,7 +721,8 @@ class Replica(Jobs):
 
     def _suppliers(self, statuses: dict[str, Status]) -> expired_keys.Suppliers:
         is_cache = self._env.limits.is_cache or self.copy.datastore.evicts
-        return expired_keys.suppliers(self.shard, statuses, self.copy.ballot.decision, is_cache=is_cache)
+        decision, expired_ms = self.copy.ballot.decision, self.copy.expired_ms
+        return expired_keys.suppliers(self.shard, statuses, decision, expired_ms, is_cache=is_cache)
 
     def _rank(self, member: str, statuses: dict[str, Status]) -> tuple[object, ...]:
         return preference(self.shard, member, statuses[member])
