@@ -34,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
+from dynomite_mp.datastore.redis.late_deadlines import SLOW_MS, corrected_deadlines
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
 from dynomite_mp.datastore.redis.unknown_effects import derived_from, with_values, written_by
@@ -140,12 +141,7 @@ cdef class RedisExecutor:
             listed, = yield from self.connection.one_by_one([(0, request_of([b"FUNCTION", b"LIST", b"WITHCODE"]))], 2)
             self.functions = {} if listed[0] == c'-' else functions_in(listed)
         if self.watched:
-            for plan in plans:
-                if plan.watch and plan.how != transactions.WATCH:
-                    yield from self.watches.check_sizes(plan.watch, self.field_deadlines)
-                for command in plan.commands or ():
-                    if SET_MOVE(command):
-                        yield from self.watches.before_move(plan.database, words_in(command), self.connection)
+            yield from self._check_watches(plans)
         entry.started_ms = self.effects.now_ms = started_ms = clock_ms()
         for plan in plans:
             entry.probe(plan.probed)
@@ -171,6 +167,8 @@ cdef class RedisExecutor:
         if self.effects.streams.generations:
             entry.has_unknown |= self.effects.streams.check_duplicates(
                 entry.executed.keys, [plan.writes for plan in plans], entry.ended_ms)
+        if entry.ended_ms - started_ms > SLOW_MS:
+            yield from self._correct_deadlines(plans, entry.ended_ms - started_ms)
         if entry.has_unknown:
             yield from self._add_values(plans, clock_ms())
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
@@ -208,6 +206,21 @@ cdef class RedisExecutor:
         for key in keys[:UNLOGGED_READS_MOST - len(self.unlogged_reads)]:
             self.unlogged_reads[key] = None
         return 0
+
+    def _check_watches(self, list plans):
+        cdef Plan plan
+        for plan in plans:
+            if plan.watch and plan.how != transactions.WATCH:
+                yield from self.watches.check_sizes(plan.watch, self.field_deadlines)
+            for command in plan.commands or ():
+                if SET_MOVE(command):
+                    yield from self.watches.before_move(plan.database, words_in(command), self.connection)
+
+    def _correct_deadlines(self, list plans, took_ms):
+        cdef Plan plan
+        logged = [write for plan in plans if plan.asked for write in plan.writes.listed()]
+        if corrected := (yield from corrected_deadlines(self.connection, logged, took_ms)):
+            [plan.writes for plan in plans if plan.asked and plan.writes.count].pop().extend(corrected)
 
     def _add_values(self, list plans, now_ms):
         cdef Plan plan

@@ -1,5 +1,7 @@
 """A replica's connection to a real datastore: flushes by other clients, distant deadlines, and replies of Kvrocks."""
 
+import time
+
 import pytest
 
 from dynomite_mp.datastore.interface import DatastoreTrouble, Exchange, StoreOptions
@@ -267,3 +269,31 @@ def test_the_target_of_a_rename_or_copy_expires_with_its_source(replica, text):
     applied = replica.run(replica.store.apply([entry], (), b"last", False))
     replica.run(replica.store.save(b"last", applied.partial))
     assert replica.other.call("EXISTS", "keep") == 0
+
+
+def scripted(replica, script, late_ms=0):
+    """Return the writes of a script that the datastore executes so long after it was sent."""
+    executor, readings = replica.store.executor(), [time.time_ns() // 10**6 - late_ms]
+    work = executor.prepare(request("EVAL", script, 2, "k", "other"), 2, readings[0])
+    replica.run(executor.run([work], b"next", lambda: readings.pop() if readings else time.time_ns() // 10**6))
+    return list(work.writes)
+
+
+@pytest.mark.parametrize(("then", "key"), [("", "k"), ("redis.call('RENAME', 'k', 'other')", "other")])
+def test_followers_get_the_deadline_that_a_late_script_has_set(replica, then, key):
+    writes = scripted(replica, "redis.call('SET', 'k', 1, 'PX', 90000) " + then, late_ms=2000)
+    deadline = replica.other.call("PEXPIRETIME", key)
+    assert not replica.run(replica.store.apply([Entry(1, 1, 0, [(0, 0, 0, None, writes, 0)])], (), b"end", False)).dirty
+    assert replica.other.call("PEXPIRETIME", key) == deadline
+
+
+@pytest.mark.parametrize("body", ["error('no text')", "return {}"])
+def test_an_error_object_without_a_text_hides_no_write(replica, body):
+    raising = f"error({{err = setmetatable({{}}, {{__tostring = function() {body} end}})}})"
+    assert [keys for _, _, keys, *_ in scripted(replica, "redis.call('RPUSH', 'k', 1) " + raising)] == [(b"k",)]
+
+
+@pytest.mark.parametrize(("text", "moves"), [("flushdb", False), ("FLUSHALL SYNC", False), ("SWAPDB 1 2", True)])
+def test_only_a_swap_restarts_the_scan_of_a_sync(replica, text, moves):
+    entry = Entry(1, 1, 0, [(0, 0, 0, None, [(MODIFY, 1, (), request(*text.split()), b"", 0)], 0)])
+    assert replica.run(replica.store.apply([entry], (), b"next", True)).has_moved_keys == moves
