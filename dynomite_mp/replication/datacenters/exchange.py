@@ -56,7 +56,7 @@ from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
-from dynomite_mp.replication.datacenters.write_times import runs_of
+from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -70,9 +70,8 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 
 class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
-        self._env = env
-        self._name = shard.name
-        self._copy = copy
+        self._env, self._name, self._copy = env, shard.name, copy
+        self._entry_clock = EntryClock()
         self._positions = positions = Positions(env, shard, copy)
         self.shippers = [Shipper(env, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}
@@ -149,7 +148,7 @@ class Peering:
         return {**positions.renewed(entries.last), **forks, NOTICE: entries.number_of(entries.last + 1)}
 
     def now_us(self) -> int:
-        return max(self._env.host.wall_us(), self._clock)
+        return self._entry_clock.read(self._clock, self._env.host.wall_us(), self._env.monotonic_us())
 
     def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """Timestamp an entry; `origins` are those behind it. An entry without content for the other datacenters is sent
@@ -166,7 +165,7 @@ class Peering:
             self.history.own_writes = sum(len(one[WRITES]) for one in entry.operations) - sum(map(len, writes))
         if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES:
             self._quiet_bytes, self.last_sent = 0, entry.seq
-        return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
+        return entry._replace(clock=self._clock, seen=seen | self._entry_clock.ahead(self._clock), is_sent=is_sent)
 
     @property
     def _has_sent_last(self) -> bool:

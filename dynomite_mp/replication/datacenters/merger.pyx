@@ -137,6 +137,8 @@ cdef class Merger:
                 when = max(entry.time, found.seen_time)
                 if rival is None:
                     self.want(entry, key, entry.place, False, OFFER, False)
+            if kind == OVERWRITE:       # the sender's next writes have come after it, whatever their times
+                found.seen_time = max(found.seen_time, entry.time)
             self.recall(when, write, found, is_expiry)
             if kind == MODIFY and not is_expiry and (passed or window.lifetime.first_deadline <= self.now_ms * 1000):
                 merged = self.dropped(entry, write, passed)

@@ -27,7 +27,7 @@ cdef class Concurrent:
     cdef Py_ssize_t read, uses
     cdef list noted                 # the Items; the origin has seen those before `first_unseen` after all
     cdef Py_ssize_t first_unseen
-    cdef int64_t seen_time          # the latest of the noted Items that the origin has seen
+    cdef int64_t seen_time          # the latest of the noted Items and overwrites that the origin has seen
     cdef bint has_late
 
     cdef bint overlaps(self, int64_t origin, dict seen, int64_t time, int64_t clock) except -1

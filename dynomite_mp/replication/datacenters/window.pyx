@@ -124,6 +124,8 @@ cdef class KeyWindow:
                     found.latest[item.label] = item
             elif (kind == OVERWRITE and (item.is_write or not found.latest)) or (kind == MODIFY and item.is_write):
                 found.conflicts.outdate(item.time, item.write)      # a whole value replaces the earlier deadline too
+                if kind == OVERWRITE and item.is_write:
+                    found.seen_time = max(found.seen_time, item.time)
             found.read += 1
         return found.read - first
 

@@ -10,12 +10,36 @@ A merged entry becomes operations with the times of their writes. The first one 
 """
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
-from dynomite_mp.protocol.log.entries import AT_ONE, FROM_REMOTE, FROM_REMOTE_VALUE, Entry, Operation, Write
+from dynomite_mp.protocol.log.entries import AT_ONE, FROM_REMOTE, FROM_REMOTE_VALUE, RESET, Entry, Operation, Write
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY
+
+AHEAD: Final = RESET | 3
+"""In Entry.seen: by how much the entry's clock is ahead of the wall clock. It is odd, like an origins.Slot."""
+NOISE_US: Final = 1000
 
 Run = tuple[int, Sequence[Write]]
 """A time, and consecutive writes that have it."""
+
+
+class EntryClock:
+    """A hybrid logical clock. While it is ahead of the wall clock, as after a step back, it runs at half speed.
+
+    If it only counted entries then, the busier datacenter would win every conflict.
+    """
+
+    def __init__(self) -> None:
+        self._reading_us = self._read_at_us = self._wall_us = 0
+
+    def read(self, least_us: int, wall_us: int, monotonic_us: int) -> int:
+        passed_us, self._read_at_us, self._wall_us = monotonic_us - self._read_at_us, monotonic_us, wall_us
+        self._reading_us = max(least_us, wall_us, self._reading_us + passed_us // 2)
+        return self._reading_us
+
+    def ahead(self, clock: int) -> dict[int, int]:
+        """Return what an entry must store, so that the timestamps of its late writes can be converted."""
+        return {AHEAD: clock - self._wall_us} if clock > self._wall_us + NOISE_US else {}
 
 
 def timed_operations(entry: Entry) -> Iterator[tuple[Operation, int, int]]:
@@ -27,8 +51,9 @@ def timed_operations(entry: Entry) -> Iterator[tuple[Operation, int, int]]:
             merged, clock = (origin, number), clock if merged == (origin, number) and origin else timestamp
             yield operation, timestamp, clock
         else:
-            is_late = (source > AT_ONE or (source == AT_ONE and reply == BLIND_REPLY)) and 0 < timestamp < entry.clock
-            yield operation, timestamp if is_late else entry.clock, entry.clock
+            is_late = (source > AT_ONE or (source == AT_ONE and reply == BLIND_REPLY)) and timestamp
+            time = min(timestamp + entry.seen.get(AHEAD, 0), entry.clock) if is_late else entry.clock
+            yield operation, time, entry.clock
 
 
 def runs_of(writes: Sequence[Write], clock: int, lengths: Sequence[tuple[int, int]] = ()) -> Iterator[Run]:

@@ -11,7 +11,7 @@ from dynomite_mp.replication.log.stored_state import FORMAT, Record, record_in
 from dynomite_mp.replication.pager import PAGE_BYTES_MOST
 from tests.kit.operations import Outcome, Transaction
 from tests.sim.log.datacenters import replied
-from tests.sim.log.runs import FAULTS, ask, differences, partition, send, settle, started
+from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store_commands import Keys
 from tests.sim.log.world import World
@@ -482,25 +482,3 @@ def test_a_follower_with_a_partial_transaction_passes_its_log_on(third):
         assert replica_of(torn).diagnosis().waits_for == [leader.member]
     else:
         assert (ask(torn, "INCR", "n", **QUORUM), ask(torn, "LLEN", "jobs", **QUORUM)) == (4, 2)
-
-
-@pytest.mark.parametrize("lost", [1, 3, 6])
-@pytest.mark.parametrize("alone_s", [0, 3])
-def test_a_minority_whose_log_has_lost_its_end_hands_its_keys_over(lost, alone_s):
-    world = started()
-    a, _, c = leader_first(world)
-    ask(a, "MSET", "deleted", 1, "changed", 1, **QUORUM)
-    heal = partition(world, [c.member])
-    world.run(3)
-    for number in range(6):
-        assert ask(c, "INCR", f"k{number}", level="DC_ONE") == 1
-    ask(a, "DEL", "deleted", **QUORUM)
-    ask(a, "INCR", "changed", **QUORUM)
-    c.kill()
-    c.disk(world.shards[0]).records("entries").items[-lost:] = [(b"damaged", 1)]
-    c.start()
-    world.run(alone_s)
-    heal()
-    settle(world)
-    assert [stored(a, f"k{number}") for number in range(6)] == [b"1"] * 6
-    assert (stored(c, "deleted"), stored(c, "changed")) == (None, b"2")

@@ -74,3 +74,22 @@ def test_a_set_replaces_what_it_has_seen_of_a_datacenter_whose_clock_is_ahead():
     call(near, "SET", "k", "last", level="DC_ONE")
     settled(world)
     assert stored(remote, "k") == b"last"
+
+
+@pytest.mark.parametrize("levels", [("DC_QUORUM", "DC_QUORUM"), ("DC_QUORUM", "DC_ONE"), ("DC_ONE", "DC_QUORUM")])
+def test_the_later_write_wins_after_all_clocks_were_set_back(levels):
+    world, busy, quiet = datacenters(2)
+    call(busy, "SET", "k", 1)
+    settled(world)
+    for machine in (busy, quiet):
+        machine.clock_offset_us -= 120_000_000
+    world.run(3)
+    end = partition(world, [busy.member])
+    for _ in range(20):
+        call(busy, "INCR", "other")
+    for machine, level in zip((busy, quiet), levels, strict=True):
+        call(machine, "SET", "k", machine.datacenter, level=level)
+        world.run(1)
+    end()
+    settled(world)
+    assert stored(busy, "k") == b"dc2"
