@@ -206,6 +206,10 @@ class Datastore(Protocol):
         """Whether it is far enough from its memory limit to take over from a leader that has reached its own."""
 
     @property
+    def merges_every_write(self) -> bool:
+        """Whether Conflicts.merge has a rule for all writes, and never returns None."""
+
+    @property
     def creates_only_if_absent(self) -> bool:
         """Whether the command of a CREATE leaves an existing key alone."""
 

@@ -31,9 +31,10 @@ from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import NO_COPY, write_of_miss
+from dynomite_mp.datastore.memcached.merge import NO_COPY, ends_item, write_of_miss
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import (
+    APPENDING,
     FLUSH,
     FLUSH_START,
     HIT,
@@ -43,6 +44,7 @@ from dynomite_mp.datastore.memcached.writes import (
     flags_in,
     keys_in,
     miss,
+    with_added_part,
 )
 from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
@@ -171,6 +173,8 @@ class MemcacheExecutor:
         steps = [Step(one[COMMAND], words_in(one[COMMAND]), one[KIND], one[EXPECTED] != NO_COPY) for one in writes]
         is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
         size_bytes = sum(len(write[COMMAND]) for write in writes)
+        appends = [step for step in steps if step.words[0] == APPENDING]
+        size_bytes += len(appends) * self._keyspace.item_bytes_most // UNKNOWN_PER_ITEM
         return Work(True, [write[KEYS][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
 
     def run(self, works: Sequence[Work], record: bytes | None, clock_ms: Callable[[], int]) -> Job[Executed]:
@@ -221,7 +225,7 @@ class MemcacheExecutor:
                 if missing:
                     _note_missing(missing, executed)
                     if not step.may_copy:
-                        missed = write_of_miss(step.words, now_ms * 1000) if step.kind is None else miss
+                        missed = write_of_miss(step.words) if step.kind is None else miss
                         made = [*map(missed, missing), *made]
                     elif step.kind == MODIFY and not made:
                         work.failed = [*work.failed, *missing]
@@ -379,6 +383,8 @@ def _writes_of(
         is_deletion = name == b"mc:md" and (step.kind is None or step.may_copy)  # the log takes an md for a miss
         command = deletion(key) if is_deletion else step.command
         return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
+    if step.kind is None and not reply.startswith((b"CLIENT_ERROR", b"ERROR")) and ends_item(words, now_ms * 1000):
+        return [(OVERWRITE, 0, (one,), deletion(one), b"", 0) for one in keys_in(words)], ()
     if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
         return _touches(words, reply)
     is_add = _is_add(words)
@@ -388,7 +394,7 @@ def _writes_of(
             return [], (key,) if probed.startswith(b"EN") else ()
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
         if name not in INCREMENTS:
-            return [(kind, 0, (key,), effect, b"", 0)], ()
+            return [(kind, 0, (key,), with_added_part(effect, words), b"", 0)], ()
         item = item_in(probed, now_ms // 1000)
         if is_new:
             return ([(CREATE, 0, (key,), effect, b"", 0)], ()) if item else ([], (key,))

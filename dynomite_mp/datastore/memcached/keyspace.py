@@ -7,7 +7,7 @@ from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
 from dynomite_mp.datastore.memcached.merge import NO_COPY
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
-from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, flushed_miss
+from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, flushed_miss, repetition_in
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, MODIFY, OVERWRITE, RESERVED, Write, unpack
 from dynomite_mp.protocol.log.packing import pack
@@ -47,7 +47,7 @@ class Keyspace:
         return int(after), [key for key in keys if not key.startswith(RESERVED) and self._owns(key)]
 
     def is_whole(self, write: Write) -> bool:
-        is_change = write[KIND] == EXPECT or write[EXPECTED] or not write[COMMAND]
+        is_change = write[KIND] == EXPECT or repetition_in(write) or not write[COMMAND]
         return not is_change and words_in(write[COMMAND])[0] not in MARKS
 
     def outlives_flush(self, key: bytes) -> bool:

@@ -1,7 +1,7 @@
 """The merge rules for memcached, between datacenters and after a partition. A write of the other side is merged so:
 
     whole item, deletion   the latest wins; the leader's later increments and expiries are replayed on top of it
-    increment              all are added, unless the leader's side replaced the item later
+    increment, append      all are applied, unless the leader's side replaced the item later
     add                    if both sides added the item, the leader's stays, so that the increments of both count
     expiry, stale mark     applied, unless the leader's side replaced the item or changed its expiry later
     miss                   deletes the item, unless the leader's side has written it too; a missed change ignores marks
@@ -17,12 +17,14 @@ docs/memcached.md states the rules for users.
 
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import groupby
 from typing import Final
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, WHEN, WRITE, TimedWrite
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.writes import (
+    APPENDING,
     MARKS,
     Words,
     addition,
@@ -32,6 +34,8 @@ from dynomite_mp.datastore.memcached.writes import (
     is_miss,
     miss,
     missed_change,
+    missed_touch,
+    repetition_in,
     stored_item,
 )
 from dynomite_mp.protocol.log.entries import (
@@ -54,7 +58,9 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 NEVER: Final = -1
 COUNTING: Final = (b"*3\r\n$7\r\nmc:incr", b"*3\r\n$7\r\nmc:decr")
 GATS: Final = (b"mc:gat", b"mc:gats")
-ORDERED_FLAGS: Final = (b"T", b"MD", b"M-")
+ORDERED_FLAGS: Final = (b"T", b"MD", b"M-", b"MA", b"MP")
+TOUCHES: Final = (b"mc:touch", b"mc:mg.led", *GATS)
+APPENDS_MOST: Final = 32  # that one merge repeats; each puts the whole item into the log
 NO_COPY: Final = b"no copy"
 """In the fifth field of a merged change: the sender's item is outdated. In that of a miss: it is logged as a miss, and
 not as a deletion. The executor reads this value, and never logs it."""
@@ -79,7 +85,7 @@ class ItemConflicts:
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
-        kind, database, keys, command, increment, _ = write
+        (kind, database, keys, command, _, _), increment = write, repetition_in(write)
         self._outlives_flush = DELAYED_FLUSH in keys
         if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
@@ -119,7 +125,7 @@ class ItemConflicts:
         if words[0] == b"mc:delete" or _expires_by(words, timestamp):
             return True
         # The other side may renew its item. If both sides have added it, the increments must then count.
-        is_whole = words[0] not in MARKS and not write[EXPECTED] and write[KIND] != CREATE
+        is_whole = words[0] not in MARKS and not repetition_in(write) and write[KIND] != CREATE
         return (is_whole or self._sender_expires or not self._is_added) and _expires_by(words, self._stored)
 
     def _restore_add(self, timestamp: int, database: int, keys: tuple[bytes, ...]) -> list[Write]:
@@ -143,7 +149,7 @@ class ItemConflicts:
         return self._is_stored or (self._is_written and (self._is_stale or misses_expiry))
 
     def outdate(self, timestamp: int, write: Write) -> None:
-        _, _, keys, command, increment, _ = write
+        keys, command, increment = write[KEYS], write[COMMAND], repetition_in(write)
         if not keys:
             if timestamp > self._stored and not self._outlives_flush:
                 self._is_added = self._is_deleted = self._is_stored = False
@@ -172,7 +178,7 @@ class ItemConflicts:
         return "item"
 
     def label(self, write: Write) -> str:
-        kind, _, _, command, increment, _ = write
+        kind, command, increment = write[KIND], write[COMMAND], repetition_in(write)
         if kind == CREATE or words_in(command)[0] in MARKS:
             return ""
         if is_miss(write):  # it deletes an item that its side has seen, so their order matters
@@ -192,7 +198,7 @@ class ItemConflicts:
         return timestamp > self._last and not misses_increments
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
-        kind, database, keys, command, increment, _ = write
+        (kind, database, keys, command, _, _), increment = write, repetition_in(write)
         if kind in (EXPECT, REPLAY, CHECKPOINT) or self._replaced > timestamp:
             return []
         words = words_in(command)
@@ -224,12 +230,13 @@ class ItemConflicts:
             may_copy = not (self._has_missed_change or self._outdates_sender(words))
             return [write if may_copy else (kind, database, keys, command, NO_COPY, 0)]
         self.outdate(timestamp, write)  # the next write may be merged before the log has this one
-        if increment:
+        if increment and (write[EXPECTED] or self._is_written):  # otherwise the whole item of an append is right
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             return [] if self._is_deleted else [repeated]
         later = [one for one in self._changes if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
-        if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
+        appends = sum(APPENDING in change[COMMAND][:32] for _, change in later)
+        if len(later) > REPEATED_MOST or appends > APPENDS_MOST:  # a miss is better than either side's value
             return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
         return [write, *(change for _, change in later)]
 
@@ -261,11 +268,17 @@ def _increment_in(write: Write) -> bytes:
     return write[COMMAND] if write[KIND] == REPLAY else write[EXPECTED]
 
 
-def write_of_miss(words: Words, now_us: int) -> Callable[[bytes], Write]:
+def write_of_miss(words: Words) -> Callable[[bytes], Write]:
     """Return what makes the write of a key for which a client's command has found no item."""
-    if words[0] not in (b"mc:touch", b"mc:mg.led", *GATS):
+    if words[0] not in TOUCHES:
         return missed_change
-    return (lambda key: (OVERWRITE, 0, (key,), deletion(key), b"", 0)) if _expires_by(words, now_us) else miss
+    return partial(missed_touch, expiry) if (expiry := _expiry_in(words)).isdigit() else miss
+
+
+def ends_item(words: Words, now_us: int) -> bool:
+    """Tell whether a client's command only gives its items an expiry time that has passed. That is a deletion."""
+    is_past = words[0] in TOUCHES and _expires_by(words, now_us)
+    return is_past and not any(flag.startswith(b"N") for flag in flags_in(words))
 
 
 def _is_missed_change(write: Write) -> bool:
@@ -274,13 +287,16 @@ def _is_missed_change(write: Write) -> bool:
 
 def _expires_by(words: Words, timestamp: int) -> bool:
     """Tell whether the command gives its item an expiry time that has passed at the timestamp."""
-    if words[0] in (b"mc:set", b"mc:touch"):
-        expiry = [word for word in words[2].split(b" ") if word][3 if words[0] == b"mc:set" else 2].strip()
-    elif words[0] in GATS:
-        expiry = words[-1]
-    else:
-        expiry = next((flag[1:] for flag in flags_in(words) if flag.startswith(b"T")), b"")
+    expiry = _expiry_in(words)
     return expiry.removeprefix(b"-").isdigit() and 0 != int(expiry) * 1_000_000 <= timestamp
+
+
+def _expiry_in(words: Words) -> bytes:
+    if words[0] in (b"mc:set", b"mc:touch"):
+        return [word for word in words[2].split(b" ") if word][3 if words[0] == b"mc:set" else 2].strip()
+    if words[0] in GATS:
+        return words[-1]
+    return next((flag[1:] for flag in flags_in(words) if flag.startswith(b"T")), b"")
 
 
 def _changes_expiry(words: Words) -> bool:

@@ -20,7 +20,7 @@ from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
-from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
+from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, as_intended, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -69,6 +69,10 @@ class MemcacheStore:
         return True
 
     @property
+    def merges_every_write(self) -> bool:
+        return True
+
+    @property
     def creates_only_if_absent(self) -> bool:
         return False
 
@@ -103,7 +107,7 @@ class MemcacheStore:
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         rules = self.conflicts()
         for when, write in history[1:]:
-            rules.note(when, write, False)
+            rules.note(when, as_intended(write), False)
         return rules.merge(*history[0], 0, now_ms) or []
 
     def folded(self, run: list[TimedWrite]) -> list[TimedWrite]:

@@ -23,7 +23,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
-from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, KEYS, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, EXPECTED, KEYS, MODIFY, OVERWRITE, RESERVED, Write
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.memcache.forms import absolute_request, text_of
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
@@ -43,6 +43,8 @@ BLIND_BYTES_MOST: Final = 256 << 10
 OVERWRITES: Final = frozenset({b"mc:set", b"mc:ms", b"mc:put", b"mc:delete", b"mc:md"})
 MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
 """In a write, these change an item's expiry or its stale mark, and leave its value alone."""
+APPENDING: Final = b"mc:ms.more"
+ADDED_PART: Final = re.compile(rb" O([AP])(\d+)\r\n")
 SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
 META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")
 
@@ -86,6 +88,41 @@ def miss(key: bytes) -> Write:
 def missed_change(key: bytes) -> Write:
     """Return the miss of a command that would have changed or ended the value. A renewal does not undo this one."""
     return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"Ochange")), b"", 0
+
+
+def missed_touch(expiry: bytes, key: bytes) -> Write:
+    """Return the miss of a command with a new expiry time. A set that it has overtaken gets that time."""
+    return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"OT%d" % int(expiry))), b"", 0
+
+
+def as_intended(write: Write) -> Write:
+    """Return the touch that a `missed_touch` stands for, and any other write as it is."""
+    flags = flags_in(words_in(write[COMMAND])) if is_miss(write) else []
+    if not (flags and flags[0].startswith(b"OT")):
+        return write
+    (key,) = write[KEYS]
+    return MODIFY, 0, (key,), request(b"mc:mg.led", key, line_of(b"mg", key, flags[0][1:])), b"", 0
+
+
+def with_added_part(effect: bytes, words: Words) -> bytes:
+    """Note in the whole item of an append or prepend which bytes are new. Older nodes ignore that opaque token."""
+    name, key, *item = words_in(effect)
+    flags = {flag[:1]: flag[1:] for flag in flags_in(words)}
+    mode = {b"mc:append": b"A", b"mc:prepend": b"P"}.get(words[0]) or flags.get(b"M")
+    if not item or mode not in (b"A", b"P") or b"C" in flags:
+        return effect
+    return request(name, key, b"%b O%b%d\r\n" % (item[0][:-2], mode, len(words[3]) - 2), item[1])
+
+
+def repetition_in(write: Write) -> bytes:
+    """Return the increment, append or prepend with which a merge repeats the write on another value, if any."""
+    if write[EXPECTED] or not write[COMMAND].startswith(b"*4\r\n$6\r\nmc:put"):
+        return write[EXPECTED]
+    _, key, line, value = words_in(write[COMMAND])
+    if not (added := ADDED_PART.search(line)):
+        return b""
+    part = value[-2 - int(added[2]) :] if added[1] == b"A" else value[: int(added[2])] + b"\r\n"
+    return request(APPENDING, key, line_of(b"ms", key, added[2], b"M" + added[1]), part)
 
 
 def flushed_miss(key: bytes) -> bytes:

@@ -86,6 +86,10 @@ class RedisStore:
         self._transactions.has_successor = has_successor
 
     @property
+    def merges_every_write(self) -> bool:
+        return False
+
+    @property
     def creates_only_if_absent(self) -> bool:
         return True
 

@@ -163,6 +163,7 @@ class Arrivals:
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
     ) -> list[Merged]:
         """Merge a page of a catch-up. `owners`: see Positions."""
+        page = page._replace(may_skip=not self._datastore.merges_every_write)
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)

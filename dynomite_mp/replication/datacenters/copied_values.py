@@ -55,6 +55,8 @@ class Page(NamedTuple):
     """See rollbacks.py."""
     indexed: Mapping[bytes, Marks] = {}
     """With forks: the marks of all writes of the shard's log."""
+    may_skip: bool = True
+    """False: every write has a merge rule, so one that has left no mark had no effect."""
 
 
 class Verdict(NamedTuple):
@@ -152,7 +154,7 @@ def _compare(
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
     if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
         return Verdict(False, kept, sends=True)
-    if is_wanted and _has_skipped(theirs, ours, window, floor, seen):
+    if is_wanted and page.may_skip and _has_skipped(theirs, ours, window, floor, seen):
         return Verdict(False, kept, sends=True)
     if not (unnamed or items):
         if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere

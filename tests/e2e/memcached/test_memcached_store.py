@@ -216,12 +216,15 @@ SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 
         (b"1", [(1, SET_9), (1, INCR), (0, SET_5)], b"5"),
         (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
         (b"1", [(0, b"delete k"), (1, INCR), (1, b"touch k 900")], None),
-        (b"1", [(1, b"touch k -1"), (0, b"touch k 900")], b"1"),
+        (b"1", [(1, b"touch k -1"), (0, b"touch k 900")], None),
         (None, [(0, SET_5), (1, b"touch k -1")], None),
         (None, [(1, b"touch k -1"), (0, SET_5)], b"5"),
         (None, [(1, INCR), (0, INCR), (0, ADD_0), (1, ADD_0), (1, INCR), (0, INCR)], b"2"),
         (b"1", [(1, ADD_0), (0, b"delete k")], None),
-        (b"1", [(0, b"append k 0 0 1\r\na"), (1, b"append k 0 0 1\r\nb")], b"1b"),
+        (b"1", [(0, b"append k 0 0 1\r\na"), (1, b"append k 0 0 1\r\nb")], b"1ab"),
+        (b"1", [(0, SET_5), (1, b"append k 0 0 1\r\nb"), (1, b"ms k 2 MP\r\npq")], b"pq5b"),
+        (b"1", [(1, SET_5), (0, b"prepend k 0 0 1\r\np"), (0, b"ms k 0 MA\r\n")], b"p5"),
+        (b"1", [(1, b"delete k"), (0, b"append k 0 0 1\r\nb")], None),
     ],
 )
 def test_the_writes_of_two_sides_are_merged(connect, before, turns, merged):
@@ -464,3 +467,12 @@ def test_another_shard_cannot_take_the_room_that_a_trial_has_found(stack, head_s
     list(islice(replacing, head_start))
     list(zip_longest(exchanges(other, b"set other 0 0 50000\r\n"), replacing))
     assert one.client.call(b"mg YSBi b") == b"HD\r\n" and options.writers == {}
+
+
+@pytest.mark.parametrize("text", [b"touch k 50", b"gat 50 k", b"mg k T50"])
+def test_a_late_set_gets_the_expiry_time_of_a_touch_that_has_missed_it(connect, text):
+    replica = connect()
+    (touched,), (stored,) = (replica.execute(one)[1].operations[0][WRITES] for one in (text, SET_5))
+    executor, merged = replica.store.executor(), replica.store.merge_late([(1, stored), (2, touched)], now_ms())
+    replica.run(executor.run([executor.prepare_writes(merged)], b"record", now_ms))
+    assert 0 < int(replica.client.call(b"mg k t")[4:]) < 55
