@@ -74,8 +74,8 @@ class ItemConflicts:
         self._reset()
 
     def _reset(self) -> None:
-        self._last = self._replaced = self._expiry_set = self._stored = NEVER
-        self._is_written = self._is_added = self._is_deleted = self._is_stale = False
+        self._last = self._replaced = self._expiry_set = self._stored = self._made_stale = NEVER
+        self._is_written = self._is_added = self._is_deleted = False
         self._incremented = self._sender_changed = self._sender_stored = NEVER
         self._has_missed_change = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
@@ -101,7 +101,7 @@ class ItemConflicts:
             return
         self._last, self._is_written = max(self._last, timestamp), True
         if name in MARKS:
-            self._is_stale |= name == b"mc:md.led"
+            self._made_stale = timestamp if name == b"mc:md.led" else self._made_stale
             if _changes_expiry(words):
                 self._expiry_set = max(self._expiry_set, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
@@ -109,9 +109,11 @@ class ItemConflicts:
             self._incremented = max(self._incremented, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, increment, b"", 0)))
         else:
-            self._is_added, self._is_deleted, self._changes = kind == CREATE, name == b"mc:delete", []
-            # The item before an add has expired. So has any item that is older than its expiry time.
-            self._replaced = max(self._replaced, self._expiry_set if self._is_added else timestamp)
+            self._is_added, self._is_deleted = kind == CREATE, name == b"mc:delete"
+            self._changes = [one for one in self._changes if one[WHEN] > timestamp]  # they were replayed on a late item
+            # The item before an add has expired. So has any item that is older than its expiry time or stale mark.
+            ended = max(self._expiry_set, self._made_stale) if self._is_added else timestamp
+            self._replaced = max(self._replaced, ended)
             self._stored, self._is_stored, self._has_earlier_increment = timestamp, True, False
             self._add = command if self._is_added else b""
 
@@ -146,7 +148,7 @@ class ItemConflicts:
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
         misses_expiry = self._expiry_set != NEVER and not _changes_expiry(change)
-        return self._is_stored or (self._is_written and (self._is_stale or misses_expiry))
+        return self._is_stored or (self._is_written and (self._made_stale != NEVER or misses_expiry))
 
     def outdate(self, timestamp: int, write: Write) -> None:
         keys, command, increment = write[KEYS], write[COMMAND], repetition_in(write)

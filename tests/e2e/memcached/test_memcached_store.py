@@ -328,7 +328,7 @@ def test_a_follower_reloads_the_items_whose_deadlines_memcached_has_set_late(con
     _, entry = leader.execute(
         b"set set 0 60 1\r\n1", b"set lasting 0 0 1\r\n1", b"set touched 0 0 1\r\n1", b"touch touched 60"
     )
-    monkeypatch.setitem(globals(), "now_ms", lambda: readings_ms[-1])
+    monkeypatch.setattr("tests.kit.memcached_replica.now_ms", lambda: readings_ms[-1])
     follower = connect()
     reply = follower.client.reply
 
@@ -342,7 +342,7 @@ def test_a_follower_reloads_the_items_whose_deadlines_memcached_has_set_late(con
 
 def test_a_leader_corrects_the_deadlines_that_memcached_has_set_late(connect, monkeypatch):
     leader, readings_ms = connect(), [now_ms()]
-    monkeypatch.setitem(globals(), "now_ms", lambda: readings_ms[-1])
+    monkeypatch.setattr("tests.kit.memcached_replica.now_ms", lambda: readings_ms[-1])
     reply = leader.client.reply
     monkeypatch.setattr(leader.client, "reply", lambda: readings_ms.append(readings_ms[0] + 300_000) or reply())
     leader.execute(b"set a 0 600 1\r\n1", b"add b 0 200 1\r\n1", b"set c 0 200 1\r\n1", b"set c 0 0 1\r\n2")

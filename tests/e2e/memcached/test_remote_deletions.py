@@ -6,6 +6,7 @@ from itertools import product
 import pytest
 
 from tests.kit.cluster import running_cluster
+from tests.kit.faults import both_ways, running_stage
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 
@@ -27,3 +28,21 @@ def test_a_deletion_outlasts_a_concurrent_earlier_write():
                 writer.call(write % key)
                 deleter.call(deletion % key)
             wait_for(lambda: not any(client.item(key) for client in (deleter, writer) for key in cases), 30)
+
+
+@pytest.mark.slow
+def test_a_deletion_from_an_absent_datacenter_outlasts_a_later_change_of_the_old_item():
+    with running_stage({f"dc{at}": {"r1": "o"} for at in (1, 2, 3)}, data_store="memcache") as stage:
+        nodes, keys = stage.cluster.nodes, [b"touched", b"counted"]
+        with Text(nodes[0].host) as first, Text(nodes[1].host) as second, Text(nodes[2].host) as third:
+            for key in keys:
+                first.set(key, b"7")
+            wait_for(lambda: second.item(keys[-1]) and third.item(keys[-1]), 30)
+            stage.cuts.cut(both_ways(nodes[:1], nodes[1:]))
+            for key in keys:
+                third.call(b"delete " + key)
+            wait_for(lambda: not second.item(keys[-1]), 30)
+            assert [first.call(b"touch touched 0"), first.call(b"incr counted 1")] == [b"TOUCHED\r\n", b"8\r\n"]
+            nodes[2].kill()
+            stage.cuts.heal()
+            wait_for(lambda: not any(client.item(key) for client in (first, second) for key in keys), 60)

@@ -63,3 +63,17 @@ def test_a_renewal_keeps_no_value_that_the_other_side_has_tried_to_change():
     assert renewed.merge(EARLIER, missed_change(b"k"), 0, 0)[0] == missed_change(b"k")
     evicted.note(EARLIER, missed_change(b"k"), False)
     assert [one[EXPECTED] for one in evicted.merge(ADDED, renewal, 0, 0)] == [NO_COPY]
+
+
+def test_an_increment_is_replayed_on_the_earlier_items_of_two_other_datacenters():
+    rules = ItemConflicts()
+    rules.note(ADDED, write(MODIFY, item(0), INCREMENT), False)
+    rules.note(EARLIER, write(OVERWRITE, item(0)), False)
+    assert [one[COMMAND] for one in rules.merge(EARLIER + 1, write(OVERWRITE, item(0)), 0, 0)] == [item(0), INCREMENT]
+
+
+def test_an_item_from_before_a_stale_mark_does_not_replace_a_later_add():
+    rules = ItemConflicts()
+    rules.note(EARLIER + 1, write(MODIFY, request(b"mc:md.led", b"k", b"md k I\r\n")), False)
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    assert rules.merge(EARLIER, write(OVERWRITE, item(0)), 0, 0) == []

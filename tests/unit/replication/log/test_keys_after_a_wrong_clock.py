@@ -2,6 +2,9 @@
 
 import pytest
 
+from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS
+from dynomite_mp.protocol.log.messages import Decision, Handicap
+from dynomite_mp.replication.log.expired_keys import joined_doubts, suppliers
 from tests.sim.log.runs import ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
@@ -87,3 +90,15 @@ def test_a_leader_that_was_killed_in_a_transaction_checkpoints_no_expired_key():
     others[0].start()
     world.run(4)
     assert ask(leader, "GET", "k", level="DC_QUORUM") in (b"5", b"6")
+
+
+@pytest.mark.parametrize(("wrong_ms", "awaited"), [(0, 1), (1000, 2)])
+def test_an_unread_clock_alone_does_not_wait_for_an_absent_replica(wrong_ms, awaited):
+    world = started()
+    leader, follower, _ = machines = leader_first(world)
+    statuses = {
+        leader.member: replica_of(leader).status()._replace(handicap=Handicap.EXPIRED_EARLY),
+        follower.member: replica_of(follower).status()._replace(is_dirty=True),
+    }
+    found = suppliers(world.shards[0], statuses, Decision(), joined_doubts(wrong_ms, UNREAD_CLOCK_MS), is_cache=False)
+    assert found.members == [machines[awaited].member]
