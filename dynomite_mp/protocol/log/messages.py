@@ -96,7 +96,8 @@ class Handicap(IntEnum):
 
     NONE = 0
     LITTLE_ROOM = 1  # its datastore is nearly or entirely out of memory, or has evicted keys before
-    EXPIRED_EARLY = 2  # its clock was ahead, so keys with deadlines may be missing
+    UNREAD_CLOCK = 2  # its datastore has expired keys while no node read its clock
+    EXPIRED_EARLY = 3  # its clock was ahead, so keys with deadlines may be missing
 
 
 class Decision(NamedTuple):

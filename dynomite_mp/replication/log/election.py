@@ -166,5 +166,5 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     one that leaves the least to merge and to reload."""
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.has_prior_keys)
-    fitness = status.handicap < Handicap.EXPIRED_EARLY, not status.may_have_evicted, -status.handicap
+    fitness = -max(status.handicap, Handicap.LITTLE_ROOM), not status.may_have_evicted, -status.handicap
     return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)

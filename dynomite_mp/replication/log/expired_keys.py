@@ -5,10 +5,9 @@
     reachable replicas that must reload or hand over keys      the leader serves them, and those keys may be lost
     none                                                       the leader gives the keys up
 
-A leader that only could not read its datastore's clock takes the third row before the second. That happens at every
-restart of a node with an external Redis, which must not stop a shard whose majority is running.
+A clock that was merely not read is better than a wrong one. So such a replica can supply a leader with a wrong clock.
 
-Invariant: otherwise a key that is missing at this leader is deleted elsewhere only if no replica can supply it, or if
+Invariant: a key that is missing at this leader is deleted elsewhere only if no replica can supply it, or if
 the clocks of a majority were ahead.
 """
 
@@ -35,14 +34,18 @@ def joined_doubts(*times_ms: int) -> int:
     return WRONG_CLOCK_MS if doubts > {UNREAD_CLOCK_MS} else max(times_ms)
 
 
+def handicap_of(expired_ms: int) -> Handicap:
+    return Handicap.UNREAD_CLOCK if expired_ms == UNREAD_CLOCK_MS else Handicap.EXPIRED_EARLY
+
+
 def suppliers(
     shard: Shard, statuses: Mapping[str, Status], decision: Decision, expired_ms: int, *, is_cache: bool
 ) -> Suppliers:
-    others = {member: one for member, one in statuses.items() if one.handicap != Handicap.EXPIRED_EARLY}
+    others = {member: one for member, one in statuses.items() if one.handicap < handicap_of(expired_ms)}
     able = {member: one for member, one in others.items() if _may_catch_up(one)}
     if whole := [member for member, one in able.items() if not (one.is_dirty or one.unmerged)]:
         return Suppliers(whole, are_whole=True)
-    if is_cache or len(statuses) - len(others) >= shard.majority or (able and expired_ms == UNREAD_CLOCK_MS):
+    if is_cache or len(statuses) - len(others) >= shard.majority:
         return Suppliers(list(able))
     if absent := [one for one in shard.members if one not in statuses and one not in decision.lost]:
         return Suppliers(absent, are_whole=True)

@@ -122,9 +122,9 @@ class HandOver:
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
-        self._has_lost_entries = not self._is_following and has_lost_entries(copy, fork)
-        if self._has_lost_entries:
-            self._note_gap()
+        if not self._is_following and has_lost_entries(copy, fork):
+            env.host.count("log_incomplete_merges")  # whole keys could bring a part of an uncommitted transaction
+            log.error("shard %s: the damaged log has lost writes that were answered without a majority", shard.name)
 
     def _skip_flushed(self, place: int, after: int) -> int:
         """Return the entry before the last flush of a cache. Send that flush if the log has dropped it."""
@@ -156,7 +156,7 @@ class HandOver:
             "sides wrote, only the later value stays. Raise hint_log_bytes_max",
             self._name,
         )
-        if copy.has_position and copy.log.acknowledged_after <= self._after and not self._has_lost_entries:
+        if copy.has_position and copy.log.acknowledged_after <= self._after:
             self._changed_from = b""
         elif copy.has_position and self._may_send_all:
             self._cursor = 0

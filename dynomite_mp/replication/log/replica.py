@@ -173,7 +173,7 @@ class Replica(Jobs):
     @property
     def _handicap(self) -> Handicap:
         if self.copy.expired_ms or self._clock_error_us > 0:
-            return Handicap.EXPIRED_EARLY
+            return expired_keys.handicap_of(UNLIMITED if self._clock_error_us > 0 else self.copy.expired_ms)
         is_fit = self.copy.datastore.has_room and not self.copy.misses_evicted_keys
         return Handicap.NONE if is_fit else Handicap.LITTLE_ROOM
 
@@ -702,12 +702,17 @@ class Replica(Jobs):
             self._leave_ms = now_ms + self._env.heartbeat_ms
         return now_ms < self._leave_ms and (self._job is not None or not role.is_idle)
 
+    @property
+    def _lesser_handicap(self) -> Handicap:
+        """The highest handicap of a replica that may have keys which this one is missing."""
+        return Handicap.UNREAD_CLOCK if self._handicap is Handicap.EXPIRED_EARLY else Handicap.LITTLE_ROOM
+
     def _fitter(self, statuses: dict[str, Status]) -> list[str]:
         """Return the replicas that could lead, and may have keys that this one has expired early or evicted."""
         me = self._env.me
         if not (self.copy.expired_ms or statuses[me].may_have_evicted):
             return []
-        fit = [one for one, status in statuses.items() if one != me and _is_fit(status, Handicap.LITTLE_ROOM)]
+        fit = [one for one, status in statuses.items() if one != me and _is_fit(status, self._lesser_handicap)]
         if self.copy.expired_ms:
             return fit
         if self.copy.misses_evicted_keys and self.has_no_whole_copy:  # only a follower can reload its keys
@@ -717,7 +722,7 @@ class Replica(Jobs):
     def _undecided(self, statuses: dict[str, Status]) -> list[str]:
         """Return the other replicas that cannot lead now, and may have keys that have expired early here."""
         members = self._suppliers(statuses).members
-        return [one for one in members if one not in statuses or not _is_fit(statuses[one], Handicap.LITTLE_ROOM)]
+        return [one for one in members if one not in statuses or not _is_fit(statuses[one], self._lesser_handicap)]
 
     def _suppliers(self, statuses: dict[str, Status]) -> expired_keys.Suppliers:
         is_cache = self._env.limits.is_cache or self.copy.datastore.evicts

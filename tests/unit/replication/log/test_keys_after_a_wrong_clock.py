@@ -92,13 +92,13 @@ def test_a_leader_that_was_killed_in_a_transaction_checkpoints_no_expired_key():
     assert ask(leader, "GET", "k", level="DC_QUORUM") in (b"5", b"6")
 
 
-@pytest.mark.parametrize(("wrong_ms", "awaited"), [(0, 1), (1000, 2)])
-def test_an_unread_clock_alone_does_not_wait_for_an_absent_replica(wrong_ms, awaited):
+@pytest.mark.parametrize(("wrong_ms", "awaited"), [(0, False), (1000, True)])
+def test_a_replica_with_an_unread_clock_supplies_one_with_a_wrong_clock(wrong_ms, awaited):
     world = started()
-    leader, follower, _ = machines = leader_first(world)
+    leader, follower, _ = leader_first(world)
     statuses = {
         leader.member: replica_of(leader).status()._replace(handicap=Handicap.EXPIRED_EARLY),
-        follower.member: replica_of(follower).status()._replace(is_dirty=True),
+        follower.member: replica_of(follower).status()._replace(handicap=Handicap.UNREAD_CLOCK),
     }
     found = suppliers(world.shards[0], statuses, Decision(), joined_doubts(wrong_ms, UNREAD_CLOCK_MS), is_cache=False)
-    assert found.members == [machines[awaited].member]
+    assert found.members == [follower.member] * awaited
