@@ -25,10 +25,12 @@ from dynomite_mp.datastore.engines import DiskOptions
 from dynomite_mp.disk import damaged_keys, free_space, journal, layout, ownership, partial_checkpoint
 from dynomite_mp.disk.checked_engine import CheckedEngine
 from dynomite_mp.disk.dump_versions import Versions
+from dynomite_mp.disk.hash_commands import add_deadline_reads
 from dynomite_mp.disk.journal import Journal
 from dynomite_mp.disk.layout import Record, State
-from dynomite_mp.disk.loans import Loans, Replay
+from dynomite_mp.disk.loans import Loans
 from dynomite_mp.disk.records import Records
+from dynomite_mp.disk.replay import Replay
 from dynomite_mp.disk.value_limit import ValueLimit
 from dynomite_mp.disk.workbench import Workbench
 from dynomite_mp.errors import StoreError
@@ -64,6 +66,8 @@ class DataSet:
             self._is_another("the machine or its disk has failed, and the last writes may be lost")
         functions = [request("FUNCTION", "RESTORE", self.state.functions)] if self.state.functions else []
         self.bench, self.versions = _workbench(options, functions, replay)
+        if self.versions.has_field_expiry:
+            add_deadline_reads()
         limit = ValueLimit(self.bench, options.value_bytes_max)
         self.loans = Loans(self.records, self.bench, self.versions, replay.loans, limit)
         self.state.boot = page_cache.identity(options.directory).decode() if options.sync_ms else ""

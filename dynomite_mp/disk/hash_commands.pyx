@@ -1,6 +1,6 @@
 """The fast path for hashes: adds their commands to the table of string_commands, whose rules they follow.
 
-Other commands, such as HSCAN, HRANDFIELD and those for expiring fields, load the whole hash into the helper Valkey.
+Other commands, such as HSCAN, HRANDFIELD and HEXPIRE, load the whole hash into the helper Valkey.
 """
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t
@@ -15,7 +15,7 @@ from dynomite_mp.disk.string_commands cimport (
 )
 from dynomite_mp.protocol.buffer cimport ByteBuffer, buf_len, buf_ptr
 from dynomite_mp.protocol.command_lookup cimport command_lookup
-from dynomite_mp.protocol.frames cimport ArgWalk, RequestScan, Span
+from dynomite_mp.protocol.frames cimport ArgWalk, RequestScan, Span, arg_is
 from dynomite_mp.protocol.redis.request_writer cimport put_array
 from dynomite_mp.protocol.redis.resp cimport arg_integer, walk_args, walk_next
 
@@ -147,6 +147,27 @@ cdef bint do_hexists(Records records, Call* call, Entry* entry) except -1:
     return say_number(call, field.value.n if call.variant else 1)
 
 
+cdef bint do_httl(Records records, Call* call, Entry* entry) except -1:
+    """Execute HTTL or a variant. No field has a deadline in a hash that `open_hash` accepts."""
+    cdef OpenHash hash
+    cdef ArgWalk walk
+    cdef Piece name
+    cdef Field field
+    cdef int64_t count
+    if not (arg_is(call.p, &call.scan.args[2], b"fields") and arg_integer(call.p, &call.scan.args[3], &count)):
+        return False
+    if count != call.scan.argc - 4 or entry.record == NULL or not open_hash(records, entry, word(call, 1), &hash):
+        return False
+    if put_array(call.out, count) < 0:
+        raise MemoryError
+    walk_behind_key(&walk, call.p, call.scan)
+    next_word(&walk, &name)
+    next_word(&walk, &name)
+    while next_word(&walk, &name):
+        say_number(call, -1 if find_field(records, &hash, name, &field) else -2)
+    return True
+
+
 cdef bint do_hlen(Records records, Call* call, Entry* entry) except -1:
     cdef OpenHash hash
     return open_hash(records, entry, word(call, 1), &hash) and say_number(call, hash.head.fields)
@@ -194,6 +215,11 @@ def _build_hash_commands():
 
 
 _build_hash_commands()
+
+
+def add_deadline_reads():
+    for name in ("httl", "hpttl", "hexpiretime", "hpexpiretime"):
+        of_fields(name, do_httl, 0, 0, WORDS_MOST)
 
 
 cdef bint want_fields(Records records, const char* p, RequestScan* scan, int database) except -1:

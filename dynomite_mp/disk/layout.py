@@ -127,13 +127,6 @@ def counted(tally: list[int], record: Record) -> list[int]:
     return [before + more for before, more in zip(tally, own, strict=True)]
 
 
-def fields_in(record: bytes | None) -> int:
-    """Return the number of fields in the record of a hash of the kind FIELDS, and 0 for any other."""
-    if not record or record[0] != FIELDS:
-        return 0
-    return int(HASH_HEAD.unpack_from(record, HEAD.size + HEAD.unpack_from(record)[2])[1])
-
-
 def value_bytes(record: bytes | None) -> int:
     """Return the size of a record, or that of all fields if it is the head of a hash."""
     if not record or record[0] != FIELDS:

@@ -5,7 +5,7 @@
 
 A key stays checked out (lent) from its first such command until memory is needed. Each checkpoint also returns some
 strings and hashes to the fast path. While a key is checked out, its record has one use: after a crash, the journal's
-commands are applied to it (`Replay`).
+commands are applied to it (replay.py).
 
 A script's declared keys are checked out before it starts, and any other key on first use. A large hash is checked out
 only if the script needs that (script_calls.py).
@@ -28,9 +28,10 @@ from dynomite_mp.disk.dump_versions import Versions
 from dynomite_mp.disk.expiring_fields import ExpiringFields, carried
 from dynomite_mp.disk.hash_records import as_whole, is_plain_hash, write_back
 from dynomite_mp.disk.large_values import LargeValues
+from dynomite_mp.disk.largest_loan import LargestLoan
 from dynomite_mp.disk.layout import Record
 from dynomite_mp.disk.records import Records
-from dynomite_mp.disk.replayable import before_field_deadlines, loadable, read_counters, replayable
+from dynomite_mp.disk.replayable import read_counters, replayable
 from dynomite_mp.disk.string_commands import string_in
 from dynomite_mp.disk.value_limit import ValueLimit, used_bytes
 from dynomite_mp.disk.workbench import CLOCK, RUN_CLOCK, SELECT, UNLOGGED, Name, Workbench
@@ -67,36 +68,8 @@ class Loan:
     kind: int = layout.STRING  # also for a missing key
     is_needed: bool = False  # since the last checkpoint, by a command that has no fast path
     stored_bytes: int | None = None  # reading its record for that would copy it
+    stored_fields: int | None = None
     journaled_bytes: int = 0  # since its last write-back; an estimate of its growth
-
-
-class Replay:
-    """Collects the commands that a new helper Valkey must execute to restore the journal's last writes."""
-
-    def __init__(self, records: Records) -> None:
-        self._records = records
-        self._steps: list[bytes | Record] = []
-        self.loans: dict[bytes, Loan] = {}
-
-    def forget(self) -> None:
-        self._steps, self.loans = [], {}
-
-    def was_returned(self, row: bytes) -> None:
-        if loan := self.loans.pop(row, None):
-            self._steps += [SELECT[loan.database], request(b"DEL", loan.key)]
-
-    def add(self, note: bytes) -> None:
-        database, names, commands = msgpack.unpackb(note)
-        for name in names:
-            if (row := self._records.row(*name)) not in self.loans:
-                self.loans[row] = Loan(*name)
-                if (data := self._records.get([row], as_stored=True)[0]) is not None:
-                    self._steps += [SELECT[name[0]], Record.of(as_whole(self._records, row, data))]
-        self._steps += [SELECT[database], loadable(commands)]
-
-    def requests(self, versions: Versions) -> list[bytes]:
-        steps = [step if isinstance(step, bytes) else request(*versions.placing(step)) for step in self._steps]
-        return steps if versions.is_valkey_9 else list(before_field_deadlines(steps))
 
 
 class Loans:
@@ -126,7 +99,8 @@ class Loans:
         self._used_bytes = 0
         self.has_new_functions = True  # the journal's commands may have loaded functions
         self.limit = limit
-        self.large_values = LargeValues(lambda: bench.is_paused)
+        self.large_values = LargeValues(bench)
+        self.largest = LargestLoan(bench, self._lent)
         self._expiring = ExpiringFields(self.large_values.note)
         records.note_large = self.large_values.note
 
@@ -150,6 +124,8 @@ class Loans:
             self._new.append(row)
         self._lent[row] = loan
         loan.is_needed |= is_needed
+        if row == self.largest.row:
+            self.largest.was_used = True
         return row
 
     def finish(self, database: int, protocol: int, *, in_multi: bool = False) -> list[bytes]:
@@ -185,8 +161,16 @@ class Loans:
         return replies
 
     def stored_fields(self, name: Name) -> int:
-        """Return the number of fields in the record of a hash, and 0 for any other key."""
-        return layout.fields_in(self._records.get([self._records.row(*name)], as_stored=True)[0])
+        """Return the number of fields in the record of a hash, and 0 for any other key.
+
+        The record of a checked-out key may have left the cache, so a command must not read it each time.
+        """
+        loan = self._lent.get(row := self._records.row(*name))
+        if loan is None:
+            return self._records.summary(row)[1]
+        if loan.kind == layout.HASH and loan.stored_fields is None:
+            loan.stored_fields = self._records.summary(row)[1]
+        return loan.stored_fields or 0
 
     def note_dump(self, name: Name) -> None:
         if self.is_lent(name):
@@ -271,6 +255,7 @@ class Loans:
                 write_back(self._records, row, b"")
             else:
                 self._count(self._lent[row], record)
+                self.largest.loaded(row, (self._lent[row].database, record.key), len(record.value))
                 self.limit.lent((self._lent[row].database, record.key), len(record.value))
                 if record.kind == layout.TIMED_HASH:
                     dump = self._versions.fitted(record.value)
@@ -297,11 +282,14 @@ class Loans:
 
         A read also writes if it finds an expired key. Watchers are told only about keys that the log names.
         """
+        commands, has_unlogged = self._bench.without_markers(commands)
         records, kept = self._records, replayable(commands)
-        is_incomplete = len(kept) < len(commands)
+        is_incomplete = has_unlogged or len(kept) < len(commands)
         has_removed = b"DEL\r\n" in commands or b"UNLINK\r\n" in commands
         names = dict.fromkeys(name for job in jobs if job.is_write or has_removed for name in job.names)
-        if has_removed or self._undeclared or records.written is not None:
+        if has_unlogged:
+            names |= dict.fromkeys(self._undeclared)
+        elif has_removed or self._undeclared or records.written is not None:
             words = set(commands.split(b"\r\n"))
             names = {
                 name: None
@@ -395,7 +383,7 @@ class Loans:
             self.large_values.note(sum(map(len, said)) - told_bytes)
             for row, expiry, dump in zip(part, said[1::3], said[2::3], strict=True):
                 loan = self._lent[row]
-                loan.stored_bytes, loan.journaled_bytes = None, 0
+                loan.stored_bytes, loan.stored_fields, loan.journaled_bytes = None, None, 0
                 record = None if dump in NULLS else _record(loan.key, int(expiry[1:]), text_of(dump))
                 write_back(records, row, record.packed() if record else b"")
                 self._count(loan, record)
@@ -451,9 +439,9 @@ class Loans:
         return rows
 
     def oldest(self, *, only_unchanged: bool) -> list[bytes]:
-        """Return the rows of some least recently used keys, never that of the last one used."""
+        """Return the rows of some least recently used keys, never that of the last one used or the largest in use."""
         older = itertools.islice(self._lent, len(self._lent) - 1)
-        rows = (row for row in older if not (only_unchanged and row in self._changed))
+        rows = (row for row in older if row != self.largest.row and not (only_unchanged and row in self._changed))
         return list(itertools.islice(rows, min(len(self._lent) // 4 + 1, SOME)))
 
     def kinds(self, database: int, keys: Sequence[bytes]) -> list[bytes]:

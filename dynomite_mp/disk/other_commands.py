@@ -177,7 +177,7 @@ class OtherCommands:
         self._trackers.discard(session)
         if snapshot := self._upkeep.snapshots.pop(session, None):
             snapshot.end("its connection was closed")
-        self._data.loans.large_values.listeners.discard(session)
+        self._data.loans.large_values.forget(session)
         self._unwatch(session, ())
         self.queued_bytes -= sum(map(len, self._dealings.pop(session).queued))
 
@@ -240,8 +240,7 @@ class OtherCommands:
 
     def _expiry(self, database: int, key: bytes) -> int:
         if (row := self._records.row(database, key)) not in self._records.lent:
-            (record,) = self._records.get([row])
-            return int(layout.HEAD.unpack_from(record)[1]) if record else 0
+            return self._records.summary(row, as_stored=False)[0]
         self._data.loans.add(Job((request(b"PEXPIRETIME", key),), 0, ((database, key),), False))
         return int(self._data.loans.finish(database, 2)[0][1:])
 
@@ -294,7 +293,7 @@ class OtherCommands:
     def _listen(self, session: Session, words: Sequence[bytes]) -> bytes:
         """Handle CLIENT CAPA, which ignores unknown capabilities."""
         if CAPABILITY in words:
-            self._data.loans.large_values.listeners.add(session)
+            self._data.loans.large_values.listen(session)
         return OK_LINE
 
     # ---- the data set

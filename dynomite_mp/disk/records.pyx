@@ -310,6 +310,13 @@ cdef class Records:
             found.append(None if entry.record == NULL else entry.record[:entry.size])
         return found
 
+    def summary(self, bytes text, bint as_stored=True):
+        cdef Row row = row_named(text)
+        cdef Entry* entry = self.stored(&row) if as_stored else self.living(&row)
+        if entry.record == NULL:
+            return 0, 0
+        return expiry_in(entry.record), head_of(entry).fields if entry.record[0] == KIND_FIELDS else 0
+
     def remove_expired(self, rows):
         """Remove those of these records whose key or last field has expired."""
         cdef Row row

@@ -443,7 +443,8 @@ cdef int want_keys(Records records, const char* p, RequestScan* scan, int databa
     elif how != NULL:
         walk_behind_name(&walk, p, scan)
         while next_row(records, how, database, &walk, &row):
-            records.want(&row)
+            if not records.is_lent(&row):
+                records.want(&row)
     return 0
 
 

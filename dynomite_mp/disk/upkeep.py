@@ -13,6 +13,7 @@ import itertools
 import logging
 import secrets
 import shutil
+import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, Final
@@ -52,6 +53,7 @@ class Upkeep:
         self._journal_most = min(JOURNAL_MOST, shutil.disk_usage(data.options.directory).total // 8)
         self.pace = Pace(self._changes_most)
         self._writer, self._compactor = ThreadPoolExecutor(1, "writer"), ThreadPoolExecutor(1, "compactor")
+        data.loans.large_values.start_heartbeat(self._writer.submit(threading.get_ident).result())
         self._writing: Future[None] | None = None
         self._unwritten: tuple[Checkpoint, bytes, int] | None = None
         self._unwritten_bytes = 0
@@ -272,7 +274,10 @@ class Upkeep:
 
     def _make_room(self) -> None:
         loans = self._data.loans
+        loans.largest.refresh()
         while (lent_bytes := loans.used_bytes()) > self._cache_bytes // 2 and len(self._records.lent) > 1:
+            if lent_bytes - loans.largest.used_bytes() <= self._cache_bytes // 2:
+                break
             if not (rows := loans.oldest(only_unchanged=bool(self._shortage))):  # a changed key needs journal space
                 break
             loans.take_back(rows)

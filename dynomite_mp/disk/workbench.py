@@ -11,6 +11,7 @@ import contextlib
 import ctypes
 import functools
 import os
+import secrets
 import select
 import shutil
 import signal
@@ -122,6 +123,11 @@ class Workbench:
         directory = Path(options.socket_path).with_name("workbench")
         self._path = f"{directory}.sock"
         self._log_fd, self._log_at = os.memfd_create("workbench log"), 0
+        self.scripts_fd = os.memfd_create("workbench scripts")
+        """Holds a 64-bit counter that grows when a script begins or ends. It is odd while one runs."""
+        os.ftruncate(self.scripts_fd, 8)
+        markers = secrets.token_hex(8), secrets.token_hex(8)  # random, so that no value contains them
+        self._markers = [request("PING", marker) for marker in markers]
         own_end, module_end = socket.socketpair()
         self.module_fd = own_end.fileno()
         self._module = Line(own_end, None)
@@ -132,9 +138,9 @@ class Workbench:
             settings = SETTINGS | {"unixsocket": self._path, "dir": str(directory)}
             settings["proc-title-template"] = title_template(f"{options.title} workbench")
             words = [word for name, value in settings.items() for word in (f"--{name}", value)]
-            words += ["--loadmodule", str(MODULE), str(module_end.fileno()), *REPORTED]
+            words += ["--loadmodule", str(MODULE), str(module_end.fileno()), str(self.scripts_fd), *markers, *REPORTED]
             end_with_parent = functools.partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-            inherited = (first_file.fileno(), self._log_fd, module_end.fileno(), module.fileno())
+            inherited = (first_file.fileno(), self._log_fd, self.scripts_fd, module_end.fileno(), module.fileno())
             preloaded = f"/proc/self/fd/{module.fileno()} {os.environ.get('LD_PRELOAD', '')}"  # a path may have spaces
             self._process = subprocess.Popen(
                 [options.workbench, *words], preexec_fn=end_with_parent, pass_fds=inherited,
@@ -168,6 +174,10 @@ class Workbench:
             f"the workbench exited with {self._process.returncode} before it answered",
             f"the lines above give the reason; the server must be able to load {MODULE}",
         )
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
 
     @property
     def has_ended(self) -> bool:
@@ -242,12 +252,21 @@ class Workbench:
             self._log_at = 0
         return b"".join(parts)
 
+    def without_markers(self, commands: bytes) -> tuple[bytes, bool]:
+        """Remove the markers around the writes of scripts from a part of the log. Also tell whether one is unlogged."""
+        before, after = self._markers
+        if before not in commands:
+            return commands, False
+        has_unlogged = before + after in commands or before + EXEC in commands
+        return commands.replace(before, b"").replace(after, b""), has_unlogged
+
     def close(self) -> None:
         self._process.kill()
         self._process.wait()
         for line in (self._module, *self._lines.values()):
             line.close()
         os.close(self._log_fd)
+        os.close(self.scripts_fd)
 
 
 def _make_directory(directory: Path, files: dict[str, int]) -> None:

@@ -13,16 +13,18 @@
  *
  * The server also preloads this file (LD_PRELOAD), so that the store can set the time of a transaction.
  *
- *     loadmodule FILE SOCKET_FD COMMAND_NAME...
+ *     loadmodule FILE SOCKET_FD COUNTER_FD MARKER_BEFORE MARKER_AFTER COMMAND_NAME...
  *
  * This file is C because the server loads it, and the server has no Python. It declares the few functions of the stable
  * module API that it needs, so that building it needs no header of a server.
  */
 
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/mman.h>
 #include <sys/select.h>
 #include <time.h>
 #include <unistd.h>
@@ -38,6 +40,7 @@ typedef int (*Handler)(Context *, String **, int);
     X(void, SetModuleAttribs, (Context *, const char *, int, int)) \
     X(int, CreateCommand, (Context *, const char *, Handler, const char *, int, int, int)) \
     X(void *, RegisterCommandFilter, (Context *, void (*)(Filtered *), int)) \
+    X(int, SubscribeToKeyspaceEvents, (Context *, int, int (*)(Context *, int, const char *, String *))) \
     X(int, CommandFilterArgsCount, (Filtered *)) \
     X(String *, CommandFilterArgGet, (Filtered *, int)) \
     X(int, CommandFilterArgReplace, (Filtered *, int, String *)) \
@@ -74,7 +77,10 @@ API(DECLARE)
 
 enum { OK, FAILED };
 enum { DATABASES = 16 }; /* as in layout.py */
+enum { WRITE_EVENTS = 0x4fc }; /* generic, string, list, set, hash, sorted set and stream */
 
+static volatile uint64_t *script_counter; /* shared with heartbeat.pyx; odd while a script runs */
+static char *marker_before, *marker_after;
 static FILE *from_store, *to_store;
 static Context *own_context;
 static char **reported_names; /* commands whose words the store wants to see; NULL ends the list */
@@ -84,6 +90,7 @@ static struct {
     int database;
     int reports_all; /* the store wants the words of every command that has keys */
     int is_paused;   /* the commands that the filter sees are the store's */
+    int is_marked;   /* the current command has changed a key */
     String *reply;   /* what the store has answered in place of the current command */
 } script;
 
@@ -216,6 +223,31 @@ static void log_database(Context *context) {
     Replicate(context, "PING", "");
 }
 
+/* After redis.set_repl the server does not log a script's writes. So each call that changes a key gets two markers in
+ * the log. The server logs a command after its keyspace events, so the store finds it between them, or misses it. */
+static void mark(int is_before) {
+    if (script.is_marked == is_before) return;
+    script.is_marked = is_before;
+    SelectDb(own_context, script.database);
+    Replicate(own_context, "PING", "c", is_before ? marker_before : marker_after);
+}
+
+/* A command may change a key without an event, or be logged before its event. The module logs such a one itself. */
+static int lacks_events(const String *name) {
+    static const char *const names[] = {"xack", "xackdel", "xnack", "xgroup", "hexpire", "hpexpire", "hexpireat",
+                                        "hpexpireat", "hgetex", "hsetex", NULL};
+    for (const char *const *one = names; *one; one++)
+        if (is_word(name, *one)) return 1;
+    return 0;
+}
+
+/* Two events are side effects of reads, which expiring_fields.py and consumers.py journal. */
+static int on_write(Context *context, int type, const char *event, String *key) {
+    if (!script.loaded_keys || script.is_paused) return OK;
+    if (strcmp(event, "hexpired") && strcmp(event, "xgroup-createconsumer")) mark(1);
+    return OK;
+}
+
 static void ask_store(String **keys, int key_count, String **words, int count) {
     fprintf(to_store, "*%d\r\n:%d\r\n:%d\r\n", 2 + key_count + count, script.database, key_count);
     write_strings(keys, key_count);
@@ -232,6 +264,8 @@ static int is_script(const String *name) {
 
 static void filter(Filtered *command) {
     if (!script.loaded_keys || script.is_paused || is_script(CommandFilterArgGet(command, 0))) return;
+    if (is_word(CommandFilterArgGet(command, 0), "dynomite.end")) return;
+    mark(0);
     int count = CommandFilterArgsCount(command), key_count = 0, new_count = 0;
     String **words = Alloc(count * sizeof *words);
     for (int i = 0; i < count; i++) words[i] = CommandFilterArgGet(command, i);
@@ -256,6 +290,8 @@ static void filter(Filtered *command) {
         else if (script.reply)
             CommandFilterArgReplace(command, 0, CreateString(NULL, "dynomite.reply", strlen("dynomite.reply")));
     }
+    if (!script.reply && key_count && lacks_events(words[0]))
+        CommandFilterArgInsert(command, 0, CreateString(NULL, "dynomite.logged", strlen("dynomite.logged")));
     Free(new_keys);
     Free(positions);
     Free(words);
@@ -265,6 +301,7 @@ static void filter(Filtered *command) {
 
 /* DYNOMITE.BEGIN ALL|NEW key...: the next command is a script, and the store has loaded these keys. */
 static int begin_command(Context *context, String **words, int count) {
+    *script_counter = (*script_counter + 1) | 1;
     use_database(GetSelectedDb(context));
     for (int i = 2; i < count; i++) DictSet(script.loaded_keys, words[i], NULL);
     script.reports_all = count > 1 && is_word(words[1], "all");
@@ -273,6 +310,8 @@ static int begin_command(Context *context, String **words, int count) {
 
 /* DYNOMITE.END: the script has returned. */
 static int end_command(Context *context, String **words, int count) {
+    *script_counter += *script_counter & 1;
+    mark(0);
     if (script.loaded_keys) FreeDict(NULL, script.loaded_keys);
     script.loaded_keys = NULL;
     drop_reply();
@@ -345,6 +384,18 @@ static int write_command(Context *context, String **words, int count) {
     return OK;
 }
 
+/* DYNOMITE.LOGGED command...: executes a script's write, and logs it in spite of redis.set_repl. */
+static int logged_command(Context *context, String **words, int count) {
+    if (count < 2 || !lacks_events(words[1])) return ReplyWithError(context, "ERR DYNOMITE.LOGGED is for internal use");
+    script.is_paused = 1;
+    Reply *reply = Call(context, StringPtrLen(words[1], NULL), "!0v", words + 2, (size_t)count - 2);
+    script.is_paused = 0;
+    if (!reply) return ReplyWithError(context, "ERR DYNOMITE.LOGGED needs a valid command");
+    ReplyWithCallReply(context, reply);
+    FreeCallReply(reply);
+    return OK;
+}
+
 int RedisModule_OnLoad(Context *context, String **arguments, int count) {
     int (*get_api)(const char *, void *) = *(int (**)(const char *, void *))context;
     long long fd;
@@ -352,12 +403,17 @@ int RedisModule_OnLoad(Context *context, String **arguments, int count) {
     if (get_api("RedisModule_" #name, &name) != OK) return FAILED;
     API(RESOLVE)
     SetModuleAttribs(context, "dynomite", 1, 1);
-    if (count < 1 || StringToLongLong(arguments[0], &fd) != OK) return FAILED;
+    if (count < 4 || StringToLongLong(arguments[1], &fd) != OK) return FAILED;
+    script_counter = mmap(NULL, sizeof *script_counter, PROT_READ | PROT_WRITE, MAP_SHARED, (int)fd, 0);
+    marker_before = strdup(StringPtrLen(arguments[2], NULL));
+    marker_after = strdup(StringPtrLen(arguments[3], NULL));
+    if (script_counter == MAP_FAILED || !marker_before || !marker_after) return FAILED;
+    if (StringToLongLong(arguments[0], &fd) != OK) return FAILED;
     from_store = fdopen((int)fd, "r");
     to_store = fdopen(dup((int)fd), "w");
     reported_names = calloc(count, sizeof *reported_names);
     if (!from_store || !to_store || !reported_names) return FAILED;
-    for (int i = 1; i < count; i++) reported_names[i - 1] = strdup(StringPtrLen(arguments[i], NULL));
+    for (int i = 4; i < count; i++) reported_names[i - 4] = strdup(StringPtrLen(arguments[i], NULL));
     own_context = GetDetachedThreadSafeContext(context);
     return CreateCommand(context, "dynomite.begin", begin_command, "deny-script", 0, 0, 0)
         || CreateCommand(context, "dynomite.end", end_command, "deny-script", 0, 0, 0)
@@ -366,5 +422,7 @@ int RedisModule_OnLoad(Context *context, String **arguments, int count) {
         || CreateCommand(context, "dynomite.clock", clock_command, "deny-script", 0, 0, 0)
         || CreateCommand(context, "dynomite.write", write_command, "write", 0, 0, 0)
         || CreateCommand(context, "dynomite.reply", reply_command, "", 0, 0, 0)
+        || CreateCommand(context, "dynomite.logged", logged_command, "write", 0, 0, 0)
+        || SubscribeToKeyspaceEvents(context, WRITE_EVENTS, on_write)
         || !RegisterCommandFilter(context, filter, 0);
 }

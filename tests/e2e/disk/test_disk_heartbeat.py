@@ -1,0 +1,63 @@
+"""A disk store that works sends heartbeats during a long turn. One that is stuck sends none."""
+
+import os
+import signal
+import time
+
+import psutil
+import pytest
+
+from tests.kit.cluster import many
+from tests.kit.freezing import freeze
+from tests.kit.load.disk_store import DiskStore
+
+SLOW_SAVE = """
+import ctypes
+from dynomite_mp.disk.other_commands import OtherCommands
+save = OtherCommands._save
+OtherCommands._save = lambda self, *rest: [{}, save(self, *rest)][1]
+"""
+WORK, HANG = "sum, range(150_000_000)", "ctypes.PyDLL(None).sleep, 1"  # both hold the GIL
+LOOP = "local began = os.clock() repeat {} until os.clock() > began + {}"
+
+
+def notices_during(store, action):
+    with store, store.connect() as listener, store.connect() as client:
+        listener.call("CLIENT", "CAPA", "large-values")
+        action(client)
+        listener.send("ECHO", "end")
+        return list(iter(listener.reply, b"end"))
+
+
+@pytest.mark.parametrize("step", [WORK, HANG])
+@pytest.mark.parametrize("thread", ["(lambda step, size: step(size))({})", "self._upkeep._writer.submit({}).result()"])
+def test_an_unannounced_step_has_heartbeats_only_if_it_works(tmp_path, thread, step):
+    store = DiskStore("lmdb", tmp_path)
+    store.preamble = SLOW_SAVE.format(thread.format(step))
+    notices = notices_during(store, lambda client: client.call("BGSAVE"))
+    assert notices[-1:] == ([0] if step == WORK else [])
+
+
+def test_many_short_scripts_have_heartbeats(tmp_path):
+    commands = [("MULTI",), *[("EVAL", LOOP.format("", 0.02), 0)] * 50, ("EXEC",)]
+    assert len(notices_during(DiskStore("lmdb", tmp_path), lambda client: many(client, commands))) > 2
+
+
+@pytest.mark.parametrize("body", ["", "redis.call('GET', math.random())"])
+def test_a_script_in_a_loop_has_none(tmp_path, body):
+    script = LOOP.format(body, 0.7)
+    notices = notices_during(DiskStore("lmdb", tmp_path), lambda client: client.call("EVAL", script, 0))
+    assert len(notices) <= 2  # its end may count
+
+
+def test_a_stopped_workbench_has_none(tmp_path):
+    def ask(client):
+        (workbench,) = psutil.Process(store.child.process.pid).children()
+        freeze(workbench.pid)
+        client.send("TIME")
+        time.sleep(1)
+        os.kill(workbench.pid, signal.SIGCONT)
+        client.reply()
+
+    store = DiskStore("lmdb", tmp_path)
+    assert notices_during(store, ask) == []
