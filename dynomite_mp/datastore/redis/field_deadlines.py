@@ -138,6 +138,7 @@ def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
         elif found and found.lastindex:
             written, words = hashes[names[0]], words_in(command)
             written.fields.update(words[2:3] if found[1] else _fields_in(words))
+            written.may_be_empty |= bool(found[2])  # the new deadline may have passed at a follower
             if found[2] and (logged := _deadline_in(words)):
                 written.deadlines.update(dict.fromkeys(_fields_in(words), logged))
             if words[0].lower() == b"hincrbyfloat":
