@@ -213,7 +213,7 @@ class MemcacheExecutor:
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
                     continue
-                if reply.startswith(FAILED):
+                if reply.startswith(FAILED) or (step.kind is not None and _is_too_long(step.words, reply, probed)):
                     made = yield from self._after_failure(step)
                     if step.kind is not None and not made:
                         outdated[step.words[1]] = work
@@ -353,6 +353,11 @@ def _kept_with_key(write: Write) -> list[Write]:
         (REPLAY, 0, (key,), request(b"mc:md.led", key, line_of(b"md", key, NO_SUCH_ID)), KEPT + packed, 0)
         for key in unpack(packed)[0][KEYS]
     ]
+
+
+def _is_too_long(words: Words, reply: bytes, probed: bytes) -> bool:
+    """Tell whether memcached has no room for the result of a repeated append."""
+    return words[0] == APPENDING and reply.startswith(b"NS") and probed.startswith(b"VA ")
 
 
 def _is_add(words: Words) -> bool:

@@ -51,7 +51,7 @@ from dynomite_mp.protocol.log.entries import (
     REPLAY,
     Write,
 )
-from dynomite_mp.protocol.memcache.items import put
+from dynomite_mp.protocol.memcache.items import line_of, put
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
@@ -232,9 +232,10 @@ class ItemConflicts:
             may_copy = not (self._has_missed_change or self._outdates_sender(words))
             return [write if may_copy else (kind, database, keys, command, NO_COPY, 0)]
         self.outdate(timestamp, write)  # the next write may be merged before the log has this one
-        if increment and (write[EXPECTED] or self._is_written):  # otherwise the whole item of an append is right
+        if increment:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
-            return [] if self._is_deleted else [repeated]
+            marks = [_stale_mark(keys[0])] if self._made_stale > max(timestamp, self._stored) else []
+            return [] if self._is_deleted else [repeated, *marks]
         later = [one for one in self._changes if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
         appends = sum(APPENDING in change[COMMAND][:32] for _, change in later)
@@ -257,6 +258,11 @@ def folded(run: list[TimedWrite]) -> list[TimedWrite]:
             items = [(when, (*write[:at], joined, *write[at + 1 :]), *rest)]
         found += items
     return found
+
+
+def _stale_mark(key: bytes) -> Write:
+    """Repeat a later invalidation, because memcached drops the mark when it changes an item's length."""
+    return REPLAY, 0, (key,), request(b"mc:md.led", key, line_of(b"md", key, b"I")), b"", 0
 
 
 def _amount_of(command: bytes) -> int:

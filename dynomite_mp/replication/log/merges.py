@@ -116,9 +116,13 @@ class Merges:
                 timestamps = dict.fromkeys((yield from self._copy.datastore.missing(list(timestamps))), 0)
             yield from merge.look_up(timestamps)
             self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
+            rules = self._copy.datastore.flush_rules if self._env.remote else None
+            evicted = set((yield from self._copy.datastore.missing(list(timestamps))) if rules else ())
             for key, timestamp in timestamps.items():
                 if own := merge.winning([write for write in writes if write[KEYS][0] == key], {key: timestamp}):
                     batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
+                elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write
+                    batch.add(self._executor.prepare_writes([rules.miss(key)]), origin, number, timestamp, None, source)
         else:
             operations, present = payload
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])

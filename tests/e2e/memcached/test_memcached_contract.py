@@ -229,7 +229,8 @@ def test_a_merge_keeps_the_latest_item_when_both_sides_add_and_delete(layout, fl
 
         def values(key):
             replies = (at_store(node, b"mg %b v" % key).split() for node in cluster.nodes)
-            return {words[-1] if words[0] == b"VA" else None for words in replies}
+            # A placeholder has no value, and a merge does not copy it.
+            return {words[-1] if words[0] == b"VA" and words[1:] != [b"0", b"Z"] else None for words in replies}
 
         with Text(sides[0].host) as one, Text(sides[1].host) as other:
             for key in cases:

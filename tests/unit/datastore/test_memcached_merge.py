@@ -1,7 +1,7 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
-from dynomite_mp.datastore.memcached.writes import miss, missed_change
+from dynomite_mp.datastore.memcached.writes import miss, missed_change, with_added_part
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
 from dynomite_mp.protocol.redis.requests import request
@@ -77,3 +77,15 @@ def test_an_item_from_before_a_stale_mark_does_not_replace_a_later_add():
     rules.note(EARLIER + 1, write(MODIFY, request(b"mc:md.led", b"k", b"md k I\r\n")), False)
     rules.note(ADDED, write(CREATE, item(0)), False)
     assert rules.merge(EARLIER, write(OVERWRITE, item(0)), 0, 0) == []
+
+
+def test_an_earlier_increment_leaves_the_item_stale():
+    rules, mark = ItemConflicts(), request(b"mc:md.led", b"k", b"md k I\r\n")
+    rules.note(ADDED, write(MODIFY, mark), False)
+    assert [one[COMMAND] for one in rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0)] == [INCREMENT, mark]
+
+
+def test_a_merged_append_does_not_bring_the_value_that_it_has_found():
+    appended = with_added_part(put(b"k", Item(b"old+", 0, 0)), [b"mc:append", b"k", b"append k 0 0 1\r\n", b"+\r\n"])
+    (merged,) = ItemConflicts().merge(ADDED, write(MODIFY, appended), 0, 0)
+    assert merged[COMMAND] == request(b"mc:ms.more", b"k", b"ms k 1 MA\r\n", b"+\r\n")
