@@ -112,10 +112,10 @@ class Arrivals:
             entry.time = time
             yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
             if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
-                if time != entry.clock and not operations:
-                    operations.append(([], entry.clock, b"", FROM_REMOTE))
                 operations.append((merged, time, b"", FROM_REMOTE))
-        return operations + values
+        operations += values
+        has_clock = all(timestamp == entry.clock for _, timestamp, _, _ in operations[:1])
+        return operations if has_clock else [([], entry.clock, b"", FROM_REMOTE), *operations]
 
     def _merge_run(
         self, entry: Arrived, writes: Sequence[Write], values: list[Merged], *, has_marks: bool
@@ -283,7 +283,9 @@ class Arrivals:
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = self._standing(window, unseen, theirs) if unseen else []
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
-        return [(self._repeated(value, standing), entry.clock, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+        has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
+        timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
+        return [(self._repeated(value, standing), timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
         """Return the writes of a whole value, followed by the writes that it is missing."""

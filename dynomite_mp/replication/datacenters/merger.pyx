@@ -153,6 +153,7 @@ cdef class Merger:
         if merged is None and (rival is None or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         if window is not None:
+            window.has_skipped |= merged is None
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)

@@ -43,6 +43,7 @@ cdef class KeyWindow:
     cdef readonly dict contains     # what the last value that was taken had seen; it may include writes still to come
     cdef int64_t wanted             # the number of the entry that last asked for the whole value
     cdef bint was_needed
+    cdef readonly bint has_skipped  # no rule has fitted a remote write, so the log does not have it
     cdef Lifetime lifetime
     cdef readonly object marks      # of the writes in a value from a catch-up
     cdef Py_ssize_t size_bytes

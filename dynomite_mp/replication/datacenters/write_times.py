@@ -7,6 +7,7 @@ Entries' clocks rise in causal order, and these times do not. So whole values an
 two orders may differ for a key, the merger asks for its whole value, which makes all datacenters equal.
 
 A merged entry becomes operations with the times of their writes. The first one has the entry's clock, and may be empty.
+A whole value has the timestamp 0 if it only settles the order of writes that the log has. It replaces no late write.
 """
 
 from collections.abc import Iterator, Sequence
@@ -49,7 +50,7 @@ def timed_operations(entry: Entry) -> Iterator[tuple[Operation, int, int]]:
         origin, number, timestamp, reply, _, source = operation
         if source in (FROM_REMOTE, FROM_REMOTE_VALUE):
             merged, clock = (origin, number), clock if merged == (origin, number) and origin else timestamp
-            yield operation, timestamp, clock
+            yield operation, timestamp or clock, clock
         else:
             is_late = (source > AT_ONE or (source == AT_ONE and reply == BLIND_REPLY)) and timestamp
             time = min(timestamp + entry.seen.get(AHEAD, 0), entry.clock) if is_late else entry.clock

@@ -437,7 +437,7 @@ class Batches:
                 batch.messages += work.messages
                 is_noted = work.is_overwrite or (len(work.overwritten) == len(work.keys) and not work.has_other_keys)
                 if source > AT_ONE or not (is_noted or known == BLIND_REPLY):  # _add_blind notes its earliest time
-                    keys = as_writes(work.writes).keys_of(OVERWRITE)
+                    keys = as_writes(work.writes if timestamp else ()).keys_of(OVERWRITE)  # 0 is older than all writes
                     self._overwrites.note(keys, timestamp, origin, kept == BLIND_REPLY)
                 if work.strays:
                     self._env.host.on_strays(work.strays)

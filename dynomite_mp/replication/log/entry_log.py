@@ -88,7 +88,7 @@ def overwrites_in(entries: Sequence[Entry]) -> list[Overwritten]:
     found: list[Overwritten] = []
     for entry in entries:
         for origin, _, timestamp, reply, writes, _ in entry.operations:
-            if keys := as_writes(writes).keys_of(OVERWRITE):
+            if timestamp and (keys := as_writes(writes).keys_of(OVERWRITE)):
                 found.append((origin, timestamp, reply == BLIND_REPLY, keys))
             elif not origin:
                 found += in_reply(reply)

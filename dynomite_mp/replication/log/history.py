@@ -20,6 +20,7 @@ from dynomite_mp.protocol.log.entries import (
     DATABASE,
     DEADLINE,
     EXPECT,
+    FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     MODIFY,
@@ -207,7 +208,8 @@ class Merge:
                 keys = {write[KEYS][0] for write in writes}
                 for own, last in entry.origins.items():
                     self._checkpointed.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
-            if timestamp < self._concurrent_us and source != self._source:
+            has_no_new_write = source == FROM_REMOTE_VALUE and not timestamp  # see write_times.py
+            if has_no_new_write or (timestamp < self._concurrent_us and source != self._source):
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 if write[COMMAND] and not write[KEYS]:

@@ -13,6 +13,7 @@ import logging
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, Attempts
@@ -105,7 +106,7 @@ class MissedWrites:
             last, times = entry.seq, [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
             self.known_us = min(self.known_us, max(times) or self.known_us)
             self.overtaking.read(entry, attempts.get(entry.seq, {}))
-            operations = () if self._keys.isdisjoint(entry.keys) else entry.operations
+            operations = () if self._keys.isdisjoint(entry.keys) else filter(itemgetter(TIMESTAMP), entry.operations)
             for origin, _, timestamp, reply, writes, _ in (*operations, *checkpointed_in(entry)):
                 replaced = self._keys.intersection(key for one in writes if one[KIND] == OVERWRITE for key in one[KEYS])
                 self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))

@@ -93,3 +93,18 @@ def test_the_later_write_wins_after_all_clocks_were_set_back(levels):
     end()
     settled(world)
     assert stored(busy, "k") == b"dc2"
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_whole_value_of_a_conflict_does_not_undo_an_isolated_nodes_write(order):
+    world, near, _ = with_followers(2)
+    leaders = [world.leader_of(shard) for shard in world.shards]
+    end = partition(world, [near.member])
+    world.run(3)
+    call(near, "RPUSH", "list", "isolated", level="DC_ONE")
+    for leader in leaders[::order]:
+        call(leader, "RPUSH", "list", leader.datacenter)
+    world.run(1)
+    end()
+    settled(world)
+    assert sorted(stored(near, "list")) == [b"dc1", b"dc2", b"isolated"]
