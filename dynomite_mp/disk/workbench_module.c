@@ -77,7 +77,7 @@ API(DECLARE)
 
 enum { OK, FAILED };
 enum { DATABASES = 16 }; /* as in layout.py */
-enum { WRITE_EVENTS = 0x4fc }; /* generic, string, list, set, hash, sorted set and stream */
+enum { WRITE_EVENTS = 0x5fc }; /* generic, string, list, set, hash, sorted set, expired and stream */
 
 static volatile uint64_t *script_counter; /* shared with heartbeat.pyx; odd while a script runs */
 static char *marker_before, *marker_after;
@@ -91,6 +91,7 @@ static struct {
     int reports_all; /* the store wants the words of every command that has keys */
     int is_paused;   /* the commands that the filter sees are the store's */
     int is_marked;   /* the current command has changed a key */
+    int has_expired; /* its last event was an expiry */
     String *reply;   /* what the store has answered in place of the current command */
 } script;
 
@@ -244,6 +245,9 @@ static int lacks_events(const String *name) {
 /* Two events are side effects of reads, which expiring_fields.py and consumers.py journal. */
 static int on_write(Context *context, int type, const char *event, String *key) {
     if (!script.loaded_keys || script.is_paused) return OK;
+    /* The server always logs the DEL of a key that a command finds expired. That must not pass for the command. */
+    if (script.has_expired) mark(0);
+    script.has_expired = !strcmp(event, "expired");
     if (strcmp(event, "hexpired") && strcmp(event, "xgroup-createconsumer")) mark(1);
     return OK;
 }

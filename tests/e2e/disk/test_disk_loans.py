@@ -85,7 +85,16 @@ def test_set_repl_loses_no_deletion_by_a_deadline(store):
         assert store.call("HGET", "h", "a") == store.crash().call("HGET", "h", "a")
 
 
+@pytest.mark.parametrize("command", ["EXPIRE k 0", "GETEX k EXAT 1", "SET k 1 EXAT 1"])
+def test_set_repl_brings_no_expired_key_back(store, command):
+    store.call("SET", "k", "old")
+    store.call("EVAL", UNLOGGED.format("redis.call(unpack(ARGV))"), 0, *command.split())
+    assert store.crash().call("GET", "k") is None
+
+
 def test_logged_writes_of_a_script_do_not_journal_whole_values(store):
+    # The script only reads the list, because the next checkpoint would journal a changed one.
+    script = "redis.call('LLEN', 'q') redis.call('INCR', 'calls') redis.pcall(unpack(ARGV))"
     store.call("RPUSH", "q", "v" * 50_000)
     store.checkpoint()
     for command in [
@@ -113,5 +122,5 @@ def test_logged_writes_of_a_script_do_not_journal_whole_values(store):
         "ZADD z 1 a",
         "ZPOPMIN z",
     ]:
-        store.call("EVAL", "redis.call('RPUSH', 'q', 1) redis.pcall(unpack(ARGV))", 0, *command.split())
+        store.call("EVAL", script, 0, *command.split())
         assert int(store.figure("disk_journal").split(",")[1]) < 50_000, command
