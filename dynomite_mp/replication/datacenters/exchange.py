@@ -150,7 +150,7 @@ class Peering:
     def now_us(self) -> int:
         return self._entry_clock.read(self._clock, self._env.host.wall_us(), self._env.monotonic_us())
 
-    def stamp(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
+    def with_clock(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """Timestamp an entry; `origins` are those behind it. An entry without content for the other datacenters is sent
         only now and then, so that they learn what they may forget."""
         self._clock = (max(self.now_us(), self.flushes.latest(origins)) // RANKS + 1) * RANKS + self._rank

@@ -142,7 +142,7 @@ class Batches:
             copy.origins = copy.origins_with(({slot(Slot.EXPIRED): copy.log.number_of(copy.log.last + 1)},))
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:
-            batch.entry = self._exchange.stamp(batch.entry, copy.origins, is_sent=True)
+            batch.entry = self._exchange.with_clock(batch.entry, copy.origins, is_sent=True)
         elif not copy.ballot.log_id:
             batch.entry = batch.entry._replace(clock=batch.started_us)
         return batch
@@ -476,7 +476,7 @@ class Batches:
             executed.absent, batch.origins, 0, {}, False,
         )  # fmt: skip
         if self._exchange is not None:
-            batch.entry = self._exchange.stamp(batch.entry, origins, is_sent=batch.is_sent)
+            batch.entry = self._exchange.with_clock(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
             seen = remote_origins(origins) | self._positions.flushes_in(origins)
             self._last_clock = self._isolated_clock(batch)
