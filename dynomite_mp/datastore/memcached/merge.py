@@ -75,7 +75,7 @@ class ItemConflicts:
 
     def _reset(self) -> None:
         self._last = self._replaced = self._expiry_set = self._stored = self._made_stale = NEVER
-        self._is_written = self._is_added = self._is_deleted = False
+        self._is_written = self._is_added = self._is_deleted = self._is_placeholder = False
         self._incremented = self._sender_changed = self._sender_stored = NEVER
         self._has_missed_change = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
@@ -89,7 +89,7 @@ class ItemConflicts:
         self._outlives_flush = DELAYED_FLUSH in keys
         if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
-            self._has_missed_change |= _is_missed_change(write)
+            self._has_missed_change |= is_missed_change(write)
             if command == flushed_miss(keys[0]):
                 self._reset()
         if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
@@ -101,7 +101,8 @@ class ItemConflicts:
             return
         self._last, self._is_written = max(self._last, timestamp), True
         if name in MARKS:
-            self._made_stale = timestamp if name == b"mc:md.led" else self._made_stale
+            self._made_stale = max(self._made_stale, timestamp if name == b"mc:md.led" else NEVER)
+            self._is_placeholder |= any(flag.startswith(b"N") for flag in flags_in(words))
             if _changes_expiry(words):
                 self._expiry_set = max(self._expiry_set, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, command, b"", 0)))
@@ -109,7 +110,7 @@ class ItemConflicts:
             self._incremented = max(self._incremented, timestamp)
             self._changes.append((timestamp, (REPLAY, database, keys, increment, b"", 0)))
         else:
-            self._is_added, self._is_deleted = kind == CREATE, name == b"mc:delete"
+            self._is_added, self._is_deleted, self._is_placeholder = kind == CREATE, name == b"mc:delete", False
             self._changes = [one for one in self._changes if one[WHEN] > timestamp]  # they were replayed on a late item
             # The item before an add has expired. So has any item that is older than its expiry time or stale mark.
             ended = max(self._expiry_set, self._made_stale) if self._is_added else timestamp
@@ -174,6 +175,7 @@ class ItemConflicts:
             self._has_earlier_increment |= timestamp < self._stored
         elif not self._loses_to_add(timestamp, name):
             self._is_added = self._is_deleted = self._is_stored = False
+            self._is_placeholder &= name == b"mc:delete" and self._last > timestamp
             self._is_written = bool(self._changes) and self._last > timestamp  # those are replayed
 
     def kind(self, write: Write) -> str:
@@ -215,7 +217,7 @@ class ItemConflicts:
                 self._sender_expires = True
                 return self._restore_add(timestamp, database, keys)
         has_new_value = self._is_stored or self._incremented != NEVER
-        if is_miss(write) and self._is_written and (has_new_value or not _is_missed_change(write)):
+        if is_miss(write) and self._is_written and (has_new_value or not is_missed_change(write)):
             return []
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
@@ -235,7 +237,7 @@ class ItemConflicts:
         if increment:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             marks = [_stale_mark(keys[0])] if self._made_stale > max(timestamp, self._stored) else []
-            return [] if self._is_deleted else [repeated, *marks]
+            return [] if self._is_deleted or self._is_placeholder else [repeated, *marks]
         later = [one for one in self._changes if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
         appends = sum(APPENDING in change[COMMAND][:32] for _, change in later)
@@ -289,7 +291,7 @@ def ends_item(words: Words, now_us: int) -> bool:
     return is_past and not any(flag.startswith(b"N") for flag in flags_in(words))
 
 
-def _is_missed_change(write: Write) -> bool:
+def is_missed_change(write: Write) -> bool:
     return write[COMMAND] == missed_change(write[KEYS][0])[COMMAND]
 
 

@@ -18,7 +18,7 @@ from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
+from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded, is_missed_change
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, as_intended, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
@@ -105,8 +105,12 @@ class MemcacheStore:
         return None
 
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
+        """If a later add or change has found no item, the set counts as evicted before it. So its reply stays true."""
+        (timestamp, _), *later = history
+        if any(when > timestamp and (one[KIND] == CREATE or is_missed_change(one)) for when, one in later):
+            return []
         rules = self.conflicts()
-        for when, write in history[1:]:
+        for when, write in later:
             rules.note(when, as_intended(write), False)
         return rules.merge(*history[0], 0, now_ms) or []
 
@@ -126,7 +130,7 @@ class MemcacheStore:
         return False
 
     def discards_value(self, write: Write, now_ms: int) -> bool:
-        return self._keyspace.is_whole(write) and not is_miss(write) and write[KIND] != CREATE
+        return self._keyspace.is_whole(write) and (not is_miss(write) or is_missed_change(write))
 
     def leaves_shard(self, write: Write) -> bool:
         return False

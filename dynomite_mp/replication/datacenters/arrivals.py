@@ -23,6 +23,7 @@ WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
@@ -163,7 +164,9 @@ class Arrivals:
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
     ) -> list[Merged]:
         """Merge a page of a catch-up. `owners`: see Positions."""
-        page = page._replace(may_skip=not self._datastore.merges_every_write)
+        rules = self._datastore.flush_rules
+        is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
+        page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)
@@ -199,6 +202,8 @@ class Arrivals:
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
+            if rules and verdict.deletes:
+                taken = [(OVERWRITE, 0, (key,), rules.miss(key)[COMMAND], b"", 0)]
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged

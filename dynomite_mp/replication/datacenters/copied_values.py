@@ -6,6 +6,7 @@
     the key has no write that the value is missing       the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
+    a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
     otherwise                                            the side with the latest write wins
 
 A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
@@ -17,11 +18,11 @@ After a conflict, the shard sends its result to all datacenters, as after any co
 a third datacenter equal too, which may have merged the same writes one by one.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD
+from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base, place_of
@@ -57,6 +58,8 @@ class Page(NamedTuple):
     """With forks: the marks of all writes of the shard's log."""
     may_skip: bool = True
     """False: every write has a merge rule, so one that has left no mark had no effect."""
+    is_whole: Callable[[Write], bool] | None = None
+    """Of a cache: tells whether a write replaces its key's value."""
 
 
 class Verdict(NamedTuple):
@@ -65,6 +68,7 @@ class Verdict(NamedTuple):
     """What the log keeps of the value's history."""
     repeats: Sequence[Item] = ()
     sends: bool = False
+    deletes: bool = False
     asks: int = 0
     """The place that has a write which the shard's positions will claim, and which the key may be missing."""
 
@@ -163,8 +167,16 @@ def _compare(
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value.origin == own)
         return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent)))
     is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
-    if not (unnamed or is_doubtful or any(item.write[KIND] in (OVERWRITE, RELOAD) for item in items)):
-        overwritten = max((mark.overwritten for mark in unseen), default=0)
+    overwritten = max((mark.overwritten for mark in unseen), default=0)
+    overwrites = [item.clock for item in items if (page.is_whole or _overwrites)(item.write)]
+    if not (unnamed or is_doubtful or overwrites):
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    return Verdict(max((mark.clock for mark in unseen), default=0) > latest, kept, sends=True)
+    takes = max((mark.clock for mark in unseen), default=0) > latest
+    replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)])
+    deletes = page.is_whole is not None and (replaced > overwritten if takes else overwritten > replaced)
+    return Verdict(takes or deletes, kept, sends=True, deletes=deletes)
+
+
+def _overwrites(write: Write) -> bool:
+    return write[KIND] in (OVERWRITE, RELOAD)

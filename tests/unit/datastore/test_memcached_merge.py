@@ -1,6 +1,8 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
+from dynomite_mp.datastore.interface import StoreOptions
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
+from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.writes import miss, missed_change, with_added_part
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
@@ -81,7 +83,8 @@ def test_an_item_from_before_a_stale_mark_does_not_replace_a_later_add():
 
 def test_an_earlier_increment_leaves_the_item_stale():
     rules, mark = ItemConflicts(), request(b"mc:md.led", b"k", b"md k I\r\n")
-    rules.note(ADDED, write(MODIFY, mark), False)
+    for timestamp in (ADDED, EARLIER - 1):
+        rules.note(timestamp, write(MODIFY, mark), False)
     assert [one[COMMAND] for one in rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0)] == [INCREMENT, mark]
 
 
@@ -89,3 +92,15 @@ def test_a_merged_append_does_not_bring_the_value_that_it_has_found():
     appended = with_added_part(put(b"k", Item(b"old+", 0, 0)), [b"mc:append", b"k", b"append k 0 0 1\r\n", b"+\r\n"])
     (merged,) = ItemConflicts().merge(ADDED, write(MODIFY, appended), 0, 0)
     assert merged[COMMAND] == request(b"mc:ms.more", b"k", b"ms k 1 MA\r\n", b"+\r\n")
+
+
+def test_a_placeholder_gets_no_change_of_the_value_that_it_stands_for():
+    rules = ItemConflicts()
+    rules.note(ADDED, write(MODIFY, request(b"mc:mg.led", b"k", b"mg k N0\r\n")), False)
+    assert rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0) == []
+
+
+def test_a_late_set_undoes_no_write_that_has_found_no_item():
+    store, late = MemcacheStore("shard", bool, StoreOptions()), (EARLIER, write(OVERWRITE, item(0)))
+    later = write(CREATE, item(0)), missed_change(b"k"), miss(b"k")
+    assert [len(store.merge_late([late, (ADDED, one)], 0)) for one in later] == [0, 0, 1]

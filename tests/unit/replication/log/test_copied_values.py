@@ -106,3 +106,12 @@ def test_a_shard_that_has_skipped_a_write_never_answers_with_its_stale_value():
 def test_the_vector_behind_an_early_page_has_the_writes_of_its_values():
     replica, seq, origin, number = caught_up()
     assert replica.role.exchange._positions.behind(seq)[origin] >= number
+
+
+def test_a_cache_deletes_a_key_whose_latest_write_has_changed_a_replaced_value():
+    own, source = 2, 4
+    values = RemoteValues(0, 0, None, {own: 1, source: 9}, {}, 0, {}, ())
+    page = Page(0, source, values, Mode.MERGES, {own: 3, source: 1}, True, False, {}, is_whole=bool)
+    ours, touched, stored = Marks({own: Mark(3, 10, 10)}), Mark(9, 20), Mark(9, 20, 20)
+    verdicts = [judge(page, Marks({source: one}), ours, KeyWindow(), own) for one in (touched, stored)]
+    assert [(one.takes, one.deletes) for one in verdicts] == [(True, True), (True, False)]
