@@ -5,6 +5,7 @@ GIL, because one copy of a large value, or one call of an engine, can hold the G
 
 Invariant: a heartbeat shows that CPU time was spent outside a long script. So there is none for an endless script, a
 stopped process or a hung disk. Any other endless loop gets heartbeats for BEATS_MOST intervals.
+The store's work in a script's pauses counts too, until the script itself has used SCRIPT_CPU_US.
 """
 
 cimport cython
@@ -29,6 +30,7 @@ cdef enum:
     BEAT_US = 100000
     BEATS_FROM = 3              # intervals; an idle turn is shorter
     BEATS_MOST = 600
+    SCRIPT_CPU_US = 3000000
     WORKING_SHARE = 10          # of one core, as a divisor; polling, and waiting for the GIL, use less
 
 
@@ -79,7 +81,8 @@ cdef class Heartbeat:
         cdef const char* text = line
         cdef ssize_t size = len(line)
         cdef clockid_t bench
-        cdef int64_t cpu_us = 0, now_us = 0, cpu_before_us, before_us
+        cdef int64_t own_us = 0, bench_us = 0, now_us = 0, script_began_us = 0
+        cdef int64_t own_before_us, bench_before_us, before_us, work_us
         cdef uint64_t scripts = 0, scripts_before
         cdef bint is_working
         if clock_getcpuclockid(bench_pid, &bench):
@@ -87,11 +90,16 @@ cdef class Heartbeat:
         with nogil:
             while True:
                 usleep(BEAT_US)
-                cpu_before_us, before_us, scripts_before = cpu_us, now_us, scripts
-                cpu_us, now_us = clock_us(server) + clock_us(writer) + clock_us(bench), clock_us(CLOCK_MONOTONIC)
-                is_working = (pread(scripts_fd, &scripts, sizeof(scripts), 0) > 0
-                              and not (scripts & 1 and scripts == scripts_before)
-                              and WORKING_SHARE * (cpu_us - cpu_before_us) > now_us - before_us)
+                own_before_us, bench_before_us, before_us, scripts_before = own_us, bench_us, now_us, scripts
+                own_us, bench_us = clock_us(server) + clock_us(writer), clock_us(bench)
+                now_us, work_us = clock_us(CLOCK_MONOTONIC), own_us - own_before_us
+                if pread(scripts_fd, &scripts, sizeof(scripts), 0) <= 0:
+                    work_us = 0
+                elif not (scripts & 1 and scripts == scripts_before):
+                    script_began_us, work_us = bench_us, work_us + bench_us - bench_before_us
+                elif bench_us - script_began_us > SCRIPT_CPU_US:
+                    work_us = 0
+                is_working = WORKING_SHARE * work_us > now_us - before_us
                 PyThread_acquire_lock(self.lock, WAIT_LOCK)
                 if is_working and BEATS_FROM <= self.intervals < BEATS_MOST:
                     self.send_locked(text, size)

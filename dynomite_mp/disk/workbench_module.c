@@ -41,6 +41,8 @@ typedef int (*Handler)(Context *, String **, int);
     X(int, CreateCommand, (Context *, const char *, Handler, const char *, int, int, int)) \
     X(void *, RegisterCommandFilter, (Context *, void (*)(Filtered *), int)) \
     X(int, SubscribeToKeyspaceEvents, (Context *, int, int (*)(Context *, int, const char *, String *))) \
+    X(int, GetServerVersion, (void)) \
+    X(int, GetContextFlags, (Context *)) \
     X(int, CommandFilterArgsCount, (Filtered *)) \
     X(String *, CommandFilterArgGet, (Filtered *, int)) \
     X(int, CommandFilterArgReplace, (Filtered *, int, String *)) \
@@ -77,6 +79,7 @@ API(DECLARE)
 
 enum { OK, FAILED };
 enum { DATABASES = 16 }; /* as in layout.py */
+enum { IN_MULTI = 1 << 1, REDIS_7_2 = 0x070200 };
 enum { WRITE_EVENTS = 0x5fc }; /* generic, string, list, set, hash, sorted set, expired and stream */
 
 static volatile uint64_t *script_counter; /* shared with heartbeat.pyx; odd while a script runs */
@@ -99,6 +102,7 @@ static struct {
 
 static _Thread_local long long fixed_ms; /* 0: the clock runs */
 static _Thread_local long long told_ms;  /* its value at the server's last reading */
+static long long transaction_ms;         /* its value when the current EXEC began */
 
 /* Replaces the function of the C library. The server has no setting or module call for the time of a transaction. */
 int gettimeofday(struct timeval *now, void *zone) {
@@ -112,6 +116,7 @@ int gettimeofday(struct timeval *now, void *zone) {
 /* DYNOMITE.CLOCK ms: stops the clock at that Unix time, or lets it run again for 0. */
 static int clock_command(Context *context, String **words, int count) {
     enum { PAUSE_US = 50, PAUSES_MOST = 100 };
+    if (!script.is_paused) transaction_ms = fixed_ms;
     if (count != 2 || StringToLongLong(words[1], &fixed_ms) != OK) return ReplyWithError(context, "ERR syntax error");
     /* Valkey reads the clock at most once in a millisecond, and adds the time since then. */
     for (int pauses = 0; fixed_ms && (Milliseconds() != fixed_ms || told_ms != fixed_ms); pauses++) {
@@ -270,6 +275,7 @@ static void filter(Filtered *command) {
     if (!script.loaded_keys || script.is_paused || is_script(CommandFilterArgGet(command, 0))) return;
     if (is_word(CommandFilterArgGet(command, 0), "dynomite.end")) return;
     mark(0);
+    fixed_ms = 0;
     int count = CommandFilterArgsCount(command), key_count = 0, new_count = 0;
     String **words = Alloc(count * sizeof *words);
     for (int i = 0; i < count; i++) words[i] = CommandFilterArgGet(command, i);
@@ -306,6 +312,8 @@ static void filter(Filtered *command) {
 /* DYNOMITE.BEGIN ALL|NEW key...: the next command is a script, and the store has loaded these keys. */
 static int begin_command(Context *context, String **words, int count) {
     *script_counter = (*script_counter + 1) | 1;
+    /* Redis 7.0 reads the clock again when a script begins. So the clock stops until the script's first call. */
+    if (GetServerVersion() < REDIS_7_2 && GetContextFlags(context) & IN_MULTI) fixed_ms = transaction_ms;
     use_database(GetSelectedDb(context));
     for (int i = 2; i < count; i++) DictSet(script.loaded_keys, words[i], NULL);
     script.reports_all = count > 1 && is_word(words[1], "all");
@@ -315,6 +323,7 @@ static int begin_command(Context *context, String **words, int count) {
 /* DYNOMITE.END: the script has returned. */
 static int end_command(Context *context, String **words, int count) {
     *script_counter += *script_counter & 1;
+    fixed_ms = 0;
     mark(0);
     if (script.loaded_keys) FreeDict(NULL, script.loaded_keys);
     script.loaded_keys = NULL;

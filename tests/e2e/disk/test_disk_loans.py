@@ -124,3 +124,11 @@ def test_logged_writes_of_a_script_do_not_journal_whole_values(store):
     ]:
         store.call("EVAL", script, 0, *command.split())
         assert int(store.figure("disk_journal").split(",")[1]) < 50_000, command
+
+
+def test_a_script_runs_at_the_time_of_its_transaction(store):
+    slow = ("EVAL", "for _ = 1, 4e7 do end", 0)
+    increment = ("EVAL", "return redis.call('INCRBYFLOAT', KEYS[1], 1)", 1, "a")
+    with store.connect() as client:
+        replies = many(client, [("MULTI",), ("SET", "a", 5, "PX", 20), slow, increment, ("EXEC",)])
+    assert replies[-1] == [b"OK", None, b"6"]
