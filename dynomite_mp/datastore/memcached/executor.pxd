@@ -21,6 +21,7 @@ cdef class Step:
 cdef class MemcacheExecutor:
     cdef Transactions _transactions
     cdef object _keyspace, _ids
+    cdef public dict attempts
 
     cdef _add_commands(self, Step step, list commands, now_ms)
 

@@ -110,16 +110,13 @@ class MemcacheExecutor:
         self._transactions = transactions
         self._keyspace = keyspace
         self._ids = ids
+        self.attempts: dict[int, Attempts] = {}
 
     def forget_old(self, now_ms: int) -> None:
         """Do nothing, because this executor keeps no state between transactions."""
 
     def take_unlogged_reads(self) -> list[bytes]:
         return []
-
-    @property
-    def attempts(self) -> dict[int, Attempts]:
-        return {}
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
         is_flush = command.startswith(FLUSH_START)
@@ -185,6 +182,10 @@ class MemcacheExecutor:
             works[at].reply = OK
             record, first = None, at + 1
         yield from self._run_part(works[first:], record, executed, clock_ms, is_last=True)
+        self.attempts = {}
+        for at, work in enumerate(works):
+            if work.plan and work.plan[0].hides_creation and work.writes and work.writes[0][KIND] == CREATE:
+                self.attempts[at] = [(1, _repeatable(work.plan[0].words))]  # a late set gets the increment
         return executed
 
     def _run_part(
@@ -418,18 +419,24 @@ def _increment(step: Step, kind: int, effect: bytes, item: Item | None) -> list[
     A merge repeats the increment, so that must never create an item. It sets no deadline either, because memcached
     ignores the T of an ma while another client reads the item.
     """
-    name, key, line = step.words
+    key = step.words[1]
     flags = {flag[:1]: flag[1:] for flag in flags_in(step.words)}
     if b"C" in flags or (b"T" in flags and item is None):
         return [(kind, 0, (key,), effect, b"", 0)]
-    if flags:
-        kept = [letter + value for letter, value in flags.items() if letter in b"DMb"]
-        line = b" ".join((*line.split(b" ", 2)[:2], *kept)) + b"\r\n"
-    writes: list[Write] = [(kind, 0, (key,), effect, request(name, key, line), 0)]
+    writes: list[Write] = [(kind, 0, (key,), effect, _repeatable(step.words), 0)]
     if item and b"T" in flags:
         touch = request(b"mc:mg.led", key, line_of(b"mg", key, b"T%d" % item.expiry))
         writes.append((kind, 0, (key,), touch, HIT, 0))
     return writes
+
+
+def _repeatable(words: Words) -> bytes:
+    """Return an increment without the flags that create an item, set its deadline or shape the reply."""
+    name, key, line = words
+    if flags := {flag[:1]: flag[1:] for flag in flags_in(words)}:
+        kept = [letter + value for letter, value in flags.items() if letter in b"DMb"]
+        line = b" ".join((*line.split(b" ", 2)[:2], *kept)) + b"\r\n"
+    return request(name, key, line)
 
 
 def _touches(words: Words, reply: bytes) -> tuple[list[Write], Sequence[bytes]]:

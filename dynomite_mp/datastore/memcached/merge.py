@@ -89,7 +89,7 @@ class ItemConflicts:
         self._outlives_flush = DELAYED_FLUSH in keys
         if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
-            self._has_missed_change |= is_missed_change(write)
+            self._has_missed_change |= _is_missed_change(write)
             if command == flushed_miss(keys[0]):
                 self._reset()
         if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
@@ -157,6 +157,7 @@ class ItemConflicts:
             if timestamp > self._stored and not self._outlives_flush:
                 self._is_added = self._is_deleted = self._is_stored = False
                 self._is_written &= self._last >= timestamp
+                self._is_placeholder &= self._is_written
                 self._add = b""
             return
         if self._has_missed_change and not is_miss(write):  # a new value wins over that miss
@@ -217,7 +218,7 @@ class ItemConflicts:
                 self._sender_expires = True
                 return self._restore_add(timestamp, database, keys)
         has_new_value = self._is_stored or self._incremented != NEVER
-        if is_miss(write) and self._is_written and (has_new_value or not is_missed_change(write)):
+        if is_miss(write) and self._is_written and (has_new_value or not _is_missed_change(write)):
             return []
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
@@ -291,7 +292,7 @@ def ends_item(words: Words, now_us: int) -> bool:
     return is_past and not any(flag.startswith(b"N") for flag in flags_in(words))
 
 
-def is_missed_change(write: Write) -> bool:
+def _is_missed_change(write: Write) -> bool:
     return write[COMMAND] == missed_change(write[KEYS][0])[COMMAND]
 
 

@@ -18,7 +18,7 @@ from dynomite_mp.datastore.memcached.delayed_flush import KEY, DelayedFlushItem
 from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded, is_missed_change
+from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, as_intended, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
@@ -29,6 +29,7 @@ from dynomite_mp.protocol.log.entries import (
     EXPECTED,
     KEYS,
     KIND,
+    MODIFY,
     OVERWRITE,
     WRITES,
     Entry,
@@ -38,6 +39,7 @@ from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, put
+from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 MEASURED_MOST: Final = 64
@@ -102,15 +104,12 @@ class MemcacheStore:
         return ItemConflicts()
 
     def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
-        return None
+        """Return the increment of an ma that has created its item instead."""
+        return MODIFY, 0, (words_in(command)[1],), command, command, 0
 
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
-        """If a later add or change has found no item, the set counts as evicted before it. So its reply stays true."""
-        (timestamp, _), *later = history
-        if any(when > timestamp and (one[KIND] == CREATE or is_missed_change(one)) for when, one in later):
-            return []
         rules = self.conflicts()
-        for when, write in later:
+        for when, write in history[1:]:
             rules.note(when, as_intended(write), False)
         return rules.merge(*history[0], 0, now_ms) or []
 
@@ -130,7 +129,7 @@ class MemcacheStore:
         return False
 
     def discards_value(self, write: Write, now_ms: int) -> bool:
-        return self._keyspace.is_whole(write) and (not is_miss(write) or is_missed_change(write))
+        return self._keyspace.is_whole(write) and not is_miss(write) and write[KIND] != CREATE
 
     def leaves_shard(self, write: Write) -> bool:
         return False

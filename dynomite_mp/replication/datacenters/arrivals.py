@@ -158,14 +158,21 @@ class Arrivals:
         is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
+        if self._datastore.flush_rules and not any(one.overwritten > entry.time for one in unseen):
+            has_later = key not in self._window.omitted and any(one.clock > entry.time for one in unseen)
+            if is_outdated or (has_later and write[KIND] != EXPECT):
+                return self._eviction(key)  # the later write is unknown, so it cannot be repeated on top of this one
         return [] if is_outdated else self._merger.merge(entry, write)
+
+    def _eviction(self, key: bytes) -> list[Write]:
+        assert self._datastore.flush_rules is not None
+        return [(OVERWRITE, 0, (key,), self._datastore.flush_rules.miss(key)[COMMAND], b"", 0)]
 
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
     ) -> list[Merged]:
         """Merge a page of a catch-up. `owners`: see Positions."""
-        rules = self._datastore.flush_rules
-        is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
+        is_whole = partial(self._datastore.discards_value, now_ms=0) if self._datastore.flush_rules else None
         page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
@@ -202,8 +209,7 @@ class Arrivals:
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
-            if rules and verdict.deletes:
-                taken = [(OVERWRITE, 0, (key,), rules.miss(key)[COMMAND], b"", 0)]
+            taken = self._eviction(key) if verdict.deletes else taken
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged

@@ -476,3 +476,14 @@ def test_a_late_set_gets_the_expiry_time_of_a_touch_that_has_missed_it(connect, 
     executor, merged = replica.store.executor(), replica.store.merge_late([(1, stored), (2, touched)], now_ms())
     replica.run(executor.run([executor.prepare_writes(merged)], b"record", now_ms))
     assert 0 < int(replica.client.call(b"mg k t")[4:]) < 55
+
+
+def test_a_late_set_gets_the_increment_of_an_ma_that_has_created_its_item(connect):
+    replica = connect()
+    store, executor = replica.store, replica.store.executor()
+    created, stored = works = [executor.prepare(as_request(one), 2, now_ms()) for one in (b"ma k N0 J1 D3", SET_5)]
+    replica.run(executor.run(works, b"record", now_ms))
+    ((_, command),) = executor.attempts[0]
+    merged = store.merge_late([(1, *stored.writes), (2, *created.writes), (2, store.attempt_of(command, 0))], now_ms())
+    replica.run(executor.run([executor.prepare_writes(merged)], b"record", now_ms))
+    assert replica.client.get([b"k"]) == {b"k": b"8"}

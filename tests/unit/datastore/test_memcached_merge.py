@@ -1,8 +1,6 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
-from dynomite_mp.datastore.interface import StoreOptions
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
-from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.writes import miss, missed_change, with_added_part
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
@@ -98,9 +96,5 @@ def test_a_placeholder_gets_no_change_of_the_value_that_it_stands_for():
     rules = ItemConflicts()
     rules.note(ADDED, write(MODIFY, request(b"mc:mg.led", b"k", b"mg k N0\r\n")), False)
     assert rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0) == []
-
-
-def test_a_late_set_undoes_no_write_that_has_found_no_item():
-    store, late = MemcacheStore("shard", bool, StoreOptions()), (EARLIER, write(OVERWRITE, item(0)))
-    later = write(CREATE, item(0)), missed_change(b"k"), miss(b"k")
-    assert [len(store.merge_late([late, (ADDED, one)], 0)) for one in later] == [0, 0, 1]
+    rules.outdate(ADDED + 1, (OVERWRITE, 0, (), b"flush", b"", 0))
+    assert rules.merge(ADDED + 2, write(MODIFY, item(0), INCREMENT), 0, 0) == [write(MODIFY, INCREMENT)]
