@@ -14,7 +14,7 @@ cdef class Step:
     cdef public bytes command
     cdef public list words
     cdef public object kind, store
-    cdef public bint hides_creation, may_copy, is_probed
+    cdef public bint hides_creation, may_copy, is_probed, repeats_append
 
 
 @cython.final

@@ -35,6 +35,7 @@ from dynomite_mp.datastore.memcached.merge import NO_COPY, ends_item, write_of_m
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     APPENDING,
+    APPENDING_START,
     FLUSH,
     FLUSH_START,
     HIT,
@@ -70,7 +71,7 @@ from dynomite_mp.protocol.memcache.commands import COMMANDS, WITH_IDS
 from dynomite_mp.protocol.memcache.conditional_stores import NO_SUCH_ID, ConditionalStore, is_conditional
 from dynomite_mp.protocol.memcache.effects import FAILED, UNCHANGED, effect_of, effect_of_meta_get, effect_of_probe
 from dynomite_mp.protocol.memcache.forms import absolute_request, relative_request, text_of
-from dynomite_mp.protocol.memcache.items import ITEM_FLAGS, Item, copy_of, flag_returned, item_in, line_of
+from dynomite_mp.protocol.memcache.items import ITEM_FLAGS, Item, copy_of, flag_returned, item_in, line_of, peek, put
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -100,6 +101,8 @@ class Step:
         """If it finds no item, the item of its sender is good enough. Otherwise it is logged as a miss."""
         self.hides_creation = _hides_creation(words)
         self.is_probed = words[0] in PROBED or (words[0] == b"mc:ms.led" and _has_flag(words, b"I"))
+        self.repeats_append = kind is not None and words[0] == APPENDING
+        """A merge may repeat many on a large item, so only the last of a transaction logs that item."""
         self.store: ConditionalStore | None = None
 
 
@@ -170,7 +173,7 @@ class MemcacheExecutor:
         steps = [Step(one[COMMAND], words_in(one[COMMAND]), one[KIND], one[EXPECTED] != NO_COPY) for one in writes]
         is_overwrite = all(write[KIND] == OVERWRITE for write in writes)
         size_bytes = sum(len(write[COMMAND]) for write in writes)
-        appends = [step for step in steps if step.words[0] == APPENDING]
+        appends = [step for step in steps if step.repeats_append]
         size_bytes += len(appends) * self._keyspace.item_bytes_most // UNKNOWN_PER_ITEM
         return Work(True, [write[KEYS][0] for write in writes], steps, size_bytes, is_overwrite=is_overwrite)
 
@@ -214,7 +217,7 @@ class MemcacheExecutor:
                 work.reply = self._ids.answered(reply) if step.words[0] in HAVE_IDS else reply
                 if not work.is_write:
                     continue
-                if reply.startswith(FAILED) or (step.kind is not None and _is_too_long(step.words, reply, probed)):
+                if reply.startswith(FAILED) or (step.repeats_append and _is_too_long(reply, probed)):
                     made = yield from self._after_failure(step)
                     if step.kind is not None and not made:
                         outdated[step.words[1]] = work
@@ -238,12 +241,27 @@ class MemcacheExecutor:
             work.writes = writes
         if flags:
             yield from self._transactions.read(flags)
+        if [step for step in steps if step.repeats_append]:
+            yield from self._log_appended_items(works, now_ms)
         if outdated:
             yield from self._delete_outdated(outdated, executed, is_last=is_last)
         if now_ms - sent_ms > 1000 * CLOCK_NOISE_S:
             yield from self._correct_deadlines(works, now_ms, is_last=is_last)
         if refused:
             yield from self._offer_items(refused, executed, now_ms)
+
+    def _log_appended_items(self, works: Sequence[Work], now_ms: int) -> Job[None]:
+        """Give each key's last repeated append the resulting item. The earlier ones change nothing at a follower."""
+        places = {
+            write[KEYS][0]: (work, at)
+            for work in works
+            for at, write in enumerate(work.writes)
+            if write[EXPECTED].startswith(APPENDING_START)
+        }
+        replies = yield from self._transactions.peek(list(places))
+        for (key, (work, at)), reply in zip(places.items(), replies, strict=True):
+            work.writes = writes = list(work.writes)
+            writes[at] = writes[at][KIND], 0, (key,), put(key, item_in(reply, now_ms // 1000)), writes[at][EXPECTED], 0
 
     def _delete_outdated(self, outdated: dict[bytes, Work], executed: Executed, *, is_last: bool) -> Job[None]:
         yield from self._transactions.write([text_of(deletion(key)) for key in outdated], None, is_last=is_last)
@@ -294,7 +312,7 @@ class MemcacheExecutor:
         step.store = ConditionalStore(text) if name.startswith(b"mc:ms.") and is_conditional(text) else None
         commands += (*step.store.first, step.store.last) if step.store else (text,)
         if step.is_probed:
-            commands.append(line_of(b"mg", key, ITEM_FLAGS, b"c u"))
+            commands.append(line_of(b"mg", key, b"s" if step.repeats_append else ITEM_FLAGS, b"c u"))
 
     def _offer_items(self, refused: Sequence[tuple[Work, bytes]], executed: Executed, now_ms: int) -> Job[None]:
         """Log the items that adds have found. An item that this transaction writes reaches the followers anyway.
@@ -356,9 +374,9 @@ def _kept_with_key(write: Write) -> list[Write]:
     ]
 
 
-def _is_too_long(words: Words, reply: bytes, probed: bytes) -> bool:
+def _is_too_long(reply: bytes, probed: bytes) -> bool:
     """Tell whether memcached has no room for the result of a repeated append."""
-    return words[0] == APPENDING and reply.startswith(b"NS") and probed.startswith(b"VA ")
+    return reply.startswith(b"NS") and probed.startswith(b"HD")
 
 
 def _is_add(words: Words) -> bool:
@@ -398,6 +416,8 @@ def _writes_of(
     if name in PROBED or (step.is_probed and reply.startswith(b"HD")):
         if reply.startswith(UNCHANGED):
             return [], (key,) if probed.startswith(b"EN") else ()
+        if step.repeats_append:
+            return [(kind, 0, (key,), peek(key, with_value=False), step.command, 0)], ()
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
         if name not in INCREMENTS:
             return [(kind, 0, (key,), with_added_part(effect, words), b"", 0)], ()

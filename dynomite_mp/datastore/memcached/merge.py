@@ -16,7 +16,7 @@ docs/memcached.md states the rules for users.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import groupby
 from typing import Final
@@ -25,6 +25,7 @@ from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, WHEN, 
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.writes import (
     APPENDING,
+    APPENDING_START,
     MARKS,
     Words,
     addition,
@@ -60,7 +61,6 @@ COUNTING: Final = (b"*3\r\n$7\r\nmc:incr", b"*3\r\n$7\r\nmc:decr")
 GATS: Final = (b"mc:gat", b"mc:gats")
 ORDERED_FLAGS: Final = (b"T", b"MD", b"M-", b"MA", b"MP")
 TOUCHES: Final = (b"mc:touch", b"mc:mg.led", *GATS)
-APPENDS_MOST: Final = 32  # that one merge repeats; each puts the whole item into the log
 NO_COPY: Final = b"no copy"
 """In the fifth field of a merged change: the sender's item is outdated. In that of a miss: it is logged as a miss, and
 not as a deletion. The executor reads this value, and never logs it."""
@@ -241,10 +241,26 @@ class ItemConflicts:
             return [] if self._is_deleted or self._is_placeholder else [repeated, *marks]
         later = [one for one in self._changes if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
-        appends = sum(APPENDING in change[COMMAND][:32] for _, change in later)
-        if len(later) > REPEATED_MOST or appends > APPENDS_MOST:  # a miss is better than either side's value
+        if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
             return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
-        return [write, *(change for _, change in later)]
+        return [write, *_with_joined_appends([change for _, change in later])]
+
+
+def _with_joined_appends(replays: list[Write]) -> Iterator[Write]:
+    """Join the appends and prepends up to each increment, because memcached copies the whole item for each one.
+
+    They take the place of the last of them. Expiry times and stale marks do not depend on the value."""
+    for _, group in groupby(replays, lambda one: words_in(one[COMMAND])[0] in (APPENDING, *MARKS)):
+        run = list(group)
+        added = {at: words_in(one[COMMAND]) for at, one in enumerate(run) if one[COMMAND].startswith(APPENDING_START)}
+        last, (key,) = max(added, default=-1), run[0][KEYS]
+        yield from (one for at, one in enumerate(run[: last + 1]) if at not in added)
+        for mode, order in ((b"MA", 1), (b"MP", -1)):
+            if parts := [words[3][:-2] for words in added.values() if mode in flags_in(words)]:
+                part = b"".join(parts[::order])
+                line = line_of(b"ms", key, b"%d" % len(part), mode)
+                yield REPLAY, 0, (key,), request(APPENDING, key, line, part + b"\r\n"), b"", 0
+        yield from run[last + 1 :]
 
 
 def folded(run: list[TimedWrite]) -> list[TimedWrite]:

@@ -8,6 +8,7 @@ harmless, and it never builds on the value that a follower has:
     CREATE     add, also by ms or ma          the whole item
     MODIFY     cas, replace, append, ..       the whole item, or a deletion
     MODIFY     incr, decr, ma                 the whole item                 the increment, for a merge
+    MODIFY     append that a merge repeats    a read; the last: the item     the append
     MODIFY     touch, gat; mg with T, N or R  the same for one key           HIT: a follower reloads a missing item
     MODIFY     md with I                      the same
     MODIFY     any write that finds no item   `miss`, a deletion
@@ -44,6 +45,7 @@ OVERWRITES: Final = frozenset({b"mc:set", b"mc:ms", b"mc:put", b"mc:delete", b"m
 MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
 """In a write, these change an item's expiry or its stale mark, and leave its value alone."""
 APPENDING: Final = b"mc:ms.more"
+APPENDING_START: Final = b"*4\r\n$10\r\nmc:ms.more\r\n"
 ADDED_PART: Final = re.compile(rb" O([AP])(\d+)\r\n")
 SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
 META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")

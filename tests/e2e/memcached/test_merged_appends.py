@@ -1,0 +1,33 @@
+"""A merge repeats appends, and does not log the whole item for each of them."""
+
+import shutil
+
+import pytest
+
+from dynomite_mp.protocol.log.entries import COMMAND, WRITES, Entry
+from tests.kit.load.memcache_client import BareMemcached
+from tests.kit.memcached_replica import Replica, now_ms
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+LARGE = b"x" * 200_000
+
+
+@pytest.mark.parametrize("is_set_late", [False, True])
+def test_many_appends_to_a_large_item_log_it_once(is_set_late):
+    parts = [b"%03d" % number for number in range(100)]
+    texts = [b"%b k 0 0 3\r\n%b" % (name, part) for part in parts for name in (b"append", b"prepend")]
+    with BareMemcached("") as server, server.connect() as client:
+        replica = Replica(client, b"")
+        client.set(b"k", b"small")
+        _, entry = replica.execute(*texts, b"set k 0 0 200000\r\n" + LARGE)
+        *appends, stored = (one[WRITES][0] for one in entry.operations)
+        if is_set_late:
+            merged = replica.store.merge_late(list(enumerate([stored, *appends])), now_ms())
+        else:
+            merged = [one for write in appends for one in replica.store.conflicts().merge(1, write, 0, now_ms())]
+        executor = replica.store.executor()
+        replica.run(executor.run([work := executor.prepare_writes(merged)], b"record", now_ms))
+        assert sum(LARGE in one[COMMAND] for one in work.writes) == 1 + is_set_late
+        client.set(b"k", b"as at a follower")
+        replica.apply(Entry(1, 1, 0, [(0, 0, 0, None, work.writes, 0)]))
+        assert client.get([b"k"]) == {b"k": b"".join([*parts[::-1], LARGE, *parts])}
