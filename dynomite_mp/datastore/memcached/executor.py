@@ -18,9 +18,9 @@ Replicas evict separately, so a write that fails is logged too:
 
 Invariants:
 - An entry's size is bounded, although a request of a few bytes may put a whole item into it.
-- A merged change that finds no item is logged, or its sender is asked for the whole item. The item may have expired
-  here, or may still be on its way from a third datacenter. So the log needs no CANCELLED write for an early entry.
-  If the sender's item is outdated, the change is logged as a miss.
+- A merged change that finds no item is logged too, because an earlier item may still arrive from a third datacenter
+  or an outbox. So the log needs no CANCELLED write for an early entry. The sender is asked for the whole item. If
+  that is outdated, a miss is logged instead.
 """
 
 from collections.abc import Callable, Sequence
@@ -228,11 +228,7 @@ class MemcacheExecutor:
                         _update_outdated(outdated, work, made)
                 if missing:
                     _note_missing(missing, executed)
-                    if not step.may_copy:
-                        missed = write_of_miss(step.words) if step.kind is None else miss
-                        made = [*map(missed, missing), *made]
-                    elif step.kind == MODIFY and not made:
-                        work.failed = [*work.failed, *missing]
+                    made = _writes_of_miss(work, step, missing, made)
                 elif step.kind is None and reply.startswith(NOT_STORED) and _is_add(step.words):
                     refused.append((work, step.words[1]))
                 for write in made:
@@ -352,6 +348,17 @@ def _update_outdated(outdated: dict[bytes, Work], work: Work, writes: Sequence[W
             outdated.pop(key, None)
         elif key in outdated:
             outdated[key] = work
+
+
+def _writes_of_miss(work: Work, step: Step, missing: Sequence[bytes], made: list[Write]) -> list[Write]:
+    """Return the writes of a command that has found no item. A merged change may ask for its sender's item."""
+    if step.kind == MODIFY and not made:
+        key = step.words[1]
+        command, repeated = (peek(key, with_value=False), step.command) if step.is_probed else (step.command, b"")
+        made = [(MODIFY, 0, (key,), command, repeated, 0)]
+        work.failed = [*work.failed, *missing] if step.may_copy else work.failed
+    missed = write_of_miss(step.words) if step.kind is None else miss
+    return made if step.may_copy else [*map(missed, missing), *made]
 
 
 def _note_missing(missing: Sequence[bytes], executed: Executed) -> None:

@@ -1,4 +1,4 @@
-"""A merge repeats appends, and does not log the whole item for each of them."""
+"""A merge repeats changes on another item, and does not log that whole item for each append."""
 
 import shutil
 
@@ -10,6 +10,22 @@ from tests.kit.memcached_replica import Replica, now_ms
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 LARGE = b"x" * 200_000
+
+
+@pytest.mark.parametrize(
+    ("text", "item"), [(b"incr k 3", b"t-1\r\n8"), (b"append k 0 0 1\r\nc", b"t-1\r\n5c"), (b"touch k 9500", b"t9")]
+)
+def test_a_merged_change_that_has_found_no_item_is_repeated_on_an_earlier_set(text, item):
+    with BareMemcached("") as server, server.connect() as client:
+        replica = Replica(client, b"")
+        _, entry = replica.execute(b"set k 0 0 1\r\n5", text, b"delete k")
+        stored, changed, _ = (one[WRITES][0] for one in entry.operations)
+        rules, executor = replica.store.conflicts(), replica.store.executor()
+        for timestamp, write in ((2, changed), (1, stored)):
+            work = executor.prepare_writes(rules.merge(timestamp, write, 0, now_ms()))
+            replica.run(executor.run([work], b"record", now_ms))
+            rules.note(timestamp, work.writes[0], False)
+        assert item in client.call(b"mg k v t")
 
 
 @pytest.mark.parametrize("is_set_late", [False, True])
