@@ -19,10 +19,12 @@ OtherCommands._save = lambda self, *rest: [{}, save(self, *rest)][1]
 """
 WORK, HANG = "sum, range(150_000_000)", "ctypes.PyDLL(None).sleep, 1"  # both hold the GIL
 LOOP = "local began = os.clock() repeat {} until os.clock() > began + {}"
+PAUSING = LOOP.format("redis.call('GET', math.random())", 0.7)
 
 
 def notices_during(store, action):
     with store, store.connect() as listener, store.connect() as client:
+        client.sock.settimeout(100)
         listener.call("CLIENT", "CAPA", "large-values")
         action(client)
         listener.send("ECHO", "end")
@@ -43,9 +45,13 @@ def test_many_short_scripts_have_heartbeats(tmp_path):
     assert len(notices_during(DiskStore("lmdb", tmp_path), lambda client: many(client, commands))) > 2
 
 
-@pytest.mark.parametrize("body", ["", "redis.call('GET', math.random())"])
-def test_a_script_in_a_loop_has_none(tmp_path, body):
-    script = LOOP.format(body, 0.7)
+def test_the_pauses_of_a_script_have_heartbeats(tmp_path):
+    assert len(notices_during(DiskStore("lmdb", tmp_path), lambda client: client.call("EVAL", PAUSING, 0))) > 2
+
+
+@pytest.mark.parametrize("script", [LOOP.format("", 0.7), f"{LOOP.format('', 3.3)} {PAUSING}"], ids=["plain", "pauses"])
+def test_a_script_in_a_loop_has_none(tmp_path, script):
+    """A script that pauses for new keys may be finite. It counts as a loop once it has used its share of CPU time."""
     notices = notices_during(DiskStore("lmdb", tmp_path), lambda client: client.call("EVAL", script, 0))
     assert len(notices) <= 2  # its end may count
 
