@@ -21,7 +21,6 @@ cdef class Step:
 cdef class MemcacheExecutor:
     cdef Transactions _transactions
     cdef object _keyspace, _ids
-    cdef public dict attempts
 
     cdef _add_commands(self, Step step, list commands, now_ms)
 

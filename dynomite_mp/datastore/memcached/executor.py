@@ -31,7 +31,7 @@ from dynomite_mp.datastore.interface import Attempts, Job
 from dynomite_mp.datastore.memcached.delayed_flush import IF_PENDING, with_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY as DELAYED_FLUSH
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
-from dynomite_mp.datastore.memcached.merge import NO_COPY, ends_item, write_of_miss
+from dynomite_mp.datastore.memcached.merge import NO_COPY, TOUCHES, ends_item, write_of_miss
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
 from dynomite_mp.datastore.memcached.writes import (
     APPENDING,
@@ -46,6 +46,7 @@ from dynomite_mp.datastore.memcached.writes import (
     keys_in,
     miss,
     with_added_part,
+    with_increment,
 )
 from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
@@ -113,13 +114,16 @@ class MemcacheExecutor:
         self._transactions = transactions
         self._keyspace = keyspace
         self._ids = ids
-        self.attempts: dict[int, Attempts] = {}
 
     def forget_old(self, now_ms: int) -> None:
         """Do nothing, because this executor keeps no state between transactions."""
 
     def take_unlogged_reads(self) -> list[bytes]:
         return []
+
+    @property
+    def attempts(self) -> dict[int, Attempts]:
+        return {}
 
     def prepare(self, command: bytes, protocol: int, now_ms: int) -> Work:
         is_flush = command.startswith(FLUSH_START)
@@ -185,10 +189,6 @@ class MemcacheExecutor:
             works[at].reply = OK
             record, first = None, at + 1
         yield from self._run_part(works[first:], record, executed, clock_ms, is_last=True)
-        self.attempts = {}
-        for at, work in enumerate(works):
-            if work.plan and work.plan[0].hides_creation and work.writes and work.writes[0][KIND] == CREATE:
-                self.attempts[at] = [(1, _repeatable(work.plan[0].words))]  # a late set gets the increment
         return executed
 
     def _run_part(
@@ -414,7 +414,8 @@ def _writes_of(
         is_deletion = name == b"mc:md" and (step.kind is None or step.may_copy)  # the log takes an md for a miss
         command = deletion(key) if is_deletion else step.command
         return [(OVERWRITE if step.kind is None else step.kind, 0, (key,), command, b"", 0)], ()
-    if step.kind is None and not reply.startswith((b"CLIENT_ERROR", b"ERROR")) and ends_item(words, now_ms * 1000):
+    is_touch = step.kind is None and name in TOUCHES and not reply.startswith((b"CLIENT_ERROR", b"ERROR"))
+    if is_touch and ends_item(words, now_ms * 1000):
         return [(OVERWRITE, 0, (one,), deletion(one), b"", 0) for one in keys_in(words)], ()
     if name in (b"mc:gat", b"mc:gats", b"mc:touch"):
         return _touches(words, reply)
@@ -430,7 +431,7 @@ def _writes_of(
             return [(kind, 0, (key,), with_added_part(effect, words), b"", 0)], ()
         item = item_in(probed, now_ms // 1000)
         if is_new:
-            return ([(CREATE, 0, (key,), effect, b"", 0)], ()) if item else ([], (key,))
+            return ([(CREATE, 0, (key,), with_increment(effect, words), b"", 0)], ()) if item else ([], (key,))
         return _increment(step, kind, effect, item), ()
     is_missing = reply.startswith(MISSES) or (reply.startswith(NOT_STORED) and not is_add)
     effect = effect_of_meta_get(words, reply, is_new) if name == b"mc:mg.led" else effect_of(words, reply)

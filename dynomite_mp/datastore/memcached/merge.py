@@ -29,6 +29,7 @@ from dynomite_mp.datastore.memcached.writes import (
     MARKS,
     Words,
     addition,
+    as_intended,
     deletion,
     flags_in,
     flushed_miss,
@@ -38,6 +39,7 @@ from dynomite_mp.datastore.memcached.writes import (
     missed_touch,
     repetition_in,
     stored_item,
+    without_increment,
 )
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
@@ -83,6 +85,7 @@ class ItemConflicts:
         self._add = b""  # the command of that item, while it is an add that may be replayed
         self._sender_expires = False  # the other side's item ends before that add, so its increments do not count
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
+        self._creations: list[tuple[int, Write]] = []  # the increments of an ma with N, for an earlier whole item
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         (kind, database, keys, command, _, _), increment = write, repetition_in(write)
@@ -92,6 +95,8 @@ class ItemConflicts:
             self._has_missed_change |= _is_missed_change(write)
             if command == flushed_miss(keys[0]):
                 self._reset()
+            if (touch := as_intended(write)) is not write:
+                self._changes.append((timestamp, (REPLAY, *touch[1:])))
         if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
             return
         words = words_in(command)
@@ -116,7 +121,9 @@ class ItemConflicts:
             ended = max(self._expiry_set, self._made_stale) if self._is_added else timestamp
             self._replaced = max(self._replaced, ended)
             self._stored, self._is_stored, self._has_earlier_increment = timestamp, True, False
-            self._add = command if self._is_added else b""
+            self._add, instead = without_increment(command) if self._is_added else (b"", b"")
+            self._creations = [one for one in self._creations if one[WHEN] > timestamp]
+            self._creations += [(timestamp, (REPLAY, database, keys, instead, b"", 0))] if instead else []
 
     def _precedes_add(self, timestamp: int) -> bool:
         return bool(self._add) and self._replaced <= timestamp < self._stored
@@ -219,13 +226,17 @@ class ItemConflicts:
                 return self._restore_add(timestamp, database, keys)
         has_new_value = self._is_stored or self._incremented != NEVER
         if is_miss(write) and self._is_written and (has_new_value or not _is_missed_change(write)):
-            return []
+            touch = as_intended(write)
+            is_due = touch is not write and timestamp > self._last and not self._is_deleted
+            return [(MODIFY, database, keys, touch[COMMAND], NO_COPY, 0)] if is_due else []
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
-            return [write]
+            return [(kind, database, keys, command, NO_COPY, 0)]
         if kind == CREATE and self._is_added:  # the leader's item may have expired
             added = addition(command) if timestamp > self._last else None
             return [(CREATE, database, keys, added, b"", 0)] if added else []
+        if kind == CREATE and self._is_stored and not self._is_deleted and (instead := without_increment(command)[1]):
+            return [(MODIFY, database, keys, instead, b"", 0)]
         if self._loses_to_add(timestamp, name):
             return []
         if name in MARKS:
@@ -239,7 +250,8 @@ class ItemConflicts:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             marks = [_stale_mark(keys[0])] if self._made_stale > max(timestamp, self._stored) else []
             return [] if self._is_deleted or self._is_placeholder else [repeated, *marks]
-        later = [one for one in self._changes if one[WHEN] > timestamp]
+        creations = () if kind == CREATE else self._creations
+        later = [one for one in (*creations, *self._changes) if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
         if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
             return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
@@ -303,9 +315,8 @@ def write_of_miss(words: Words) -> Callable[[bytes], Write]:
 
 
 def ends_item(words: Words, now_us: int) -> bool:
-    """Tell whether a client's command only gives its items an expiry time that has passed. That is a deletion."""
-    is_past = words[0] in TOUCHES and _expires_by(words, now_us)
-    return is_past and not any(flag.startswith(b"N") for flag in flags_in(words))
+    """Tell whether one of the TOUCHES gives its items an expiry time that has passed. That is a deletion."""
+    return _expires_by(words, now_us) and not any(flag.startswith(b"N") for flag in flags_in(words))
 
 
 def _is_missed_change(write: Write) -> bool:

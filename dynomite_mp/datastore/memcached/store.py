@@ -20,7 +20,7 @@ from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
 from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
-from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, as_intended, deletion, is_miss
+from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -29,7 +29,6 @@ from dynomite_mp.protocol.log.entries import (
     EXPECTED,
     KEYS,
     KIND,
-    MODIFY,
     OVERWRITE,
     WRITES,
     Entry,
@@ -39,7 +38,6 @@ from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
 from dynomite_mp.protocol.memcache.effects import FAILED
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import item_in, line_of, needs_base64, put
-from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 ITEM_OVERHEAD_BYTES: Final = 1024
 MEASURED_MOST: Final = 64
@@ -104,13 +102,12 @@ class MemcacheStore:
         return ItemConflicts()
 
     def attempt_of(self, command: bytes, now_ms: int) -> Write | None:
-        """Return the increment of an ma that has created its item instead."""
-        return MODIFY, 0, (words_in(command)[1],), command, command, 0
+        return None
 
     def merge_late(self, history: Sequence[tuple[int, Write]], now_ms: int) -> list[Write]:
         rules = self.conflicts()
         for when, write in history[1:]:
-            rules.note(when, as_intended(write), False)
+            rules.note(when, write, False)
         return rules.merge(*history[0], 0, now_ms) or []
 
     def folded(self, run: list[TimedWrite]) -> list[TimedWrite]:

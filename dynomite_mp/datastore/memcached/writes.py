@@ -46,6 +46,7 @@ MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
 """In a write, these change an item's expiry or its stale mark, and leave its value alone."""
 APPENDING: Final = b"mc:ms.more"
 APPENDING_START: Final = b"*4\r\n$10\r\nmc:ms.more\r\n"
+NOTED_INCREMENT: Final = re.compile(rb" O([ID])(\d+)\r\n")
 ADDED_PART: Final = re.compile(rb" O([AP])(\d+)\r\n")
 SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
 META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")
@@ -114,6 +115,25 @@ def with_added_part(effect: bytes, words: Words) -> bytes:
     if not item or mode not in (b"A", b"P") or b"C" in flags:
         return effect
     return request(name, key, b"%b O%b%d\r\n" % (item[0][:-2], mode, len(words[3]) - 2), item[1])
+
+
+def with_increment(effect: bytes, words: Words) -> bytes:
+    """Note in the item that an ma has created what it would have done to an existing one, as `with_added_part` does."""
+    name, key, line, value = words_in(effect)
+    flags = {flag[:1]: flag[1:] for flag in flags_in(words)}
+    mode, delta = b"D" if flags.get(b"M") in (b"D", b"-") else b"I", flags.get(b"D", b"1")
+    if b"C" in flags or not delta.isdigit():
+        return effect
+    return request(name, key, b"%b O%b%d\r\n" % (line[:-2], mode, int(delta)), value)
+
+
+def without_increment(command: bytes) -> tuple[bytes, bytes]:
+    """Return the plain command of a CREATE, and the increment that `with_increment` has noted, if any."""
+    name, key, *item = words_in(command)
+    if not (item and (noted := NOTED_INCREMENT.search(item[0]))):
+        return command, b""
+    plain = request(name, key, item[0][: noted.start()] + b"\r\n", item[1])
+    return plain, request(b"mc:ma", key, line_of(b"ma", key, b"M%b D%b" % noted.groups()))
 
 
 def repetition_in(write: Write) -> bytes:

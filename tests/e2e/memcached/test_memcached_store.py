@@ -212,6 +212,8 @@ SET_5, SET_9, ADD_0, INCR = b"set k 0 0 1\r\n5", b"set k 0 0 1\r\n9", b"add k 0 
         (b"0", [(0, b"ma k N0 J1"), (1, b"ma k N0 J1")], b"2"),
         (b"1", [(0, b"incr k 100"), (1, b"ma k N0 MD")], b"100"),
         (None, [(0, b"ma k N0 J7"), (1, b"ma k N0 J+7"), (1, b"ma k N0 J7")], b"8"),
+        (None, [(0, SET_5), (1, b"ma k N0 J1 D2")], b"7"),
+        (None, [(1, SET_5), (0, b"ma k N0 J1 MD")], b"4"),
         (b"1", [(0, SET_5), (1, SET_9)], b"9"),
         (b"1", [(1, SET_9), (1, INCR), (0, SET_5)], b"5"),
         (b"1", [(0, INCR), (1, SET_5), (0, INCR), (1, INCR)], b"7"),
@@ -483,7 +485,6 @@ def test_a_late_set_gets_the_increment_of_an_ma_that_has_created_its_item(connec
     store, executor = replica.store, replica.store.executor()
     created, stored = works = [executor.prepare(as_request(one), 2, now_ms()) for one in (b"ma k N0 J1 D3", SET_5)]
     replica.run(executor.run(works, b"record", now_ms))
-    ((_, command),) = executor.attempts[0]
-    merged = store.merge_late([(1, *stored.writes), (2, *created.writes), (2, store.attempt_of(command, 0))], now_ms())
+    merged = store.merge_late([(1, *stored.writes), (2, *created.writes)], now_ms())
     replica.run(executor.run([executor.prepare_writes(merged)], b"record", now_ms))
     assert replica.client.get([b"k"]) == {b"k": b"8"}

@@ -60,7 +60,7 @@ def test_a_renewal_keeps_no_value_that_the_other_side_has_tried_to_change():
     renewed, evicted, renewal = ItemConflicts(), ItemConflicts(), touch(ADDED_S + 900)
     renewed.note(ADDED, renewal, False)
     assert renewed.merge(EARLIER, miss(b"k"), 0, 0) == []
-    assert renewed.merge(EARLIER, missed_change(b"k"), 0, 0)[0] == missed_change(b"k")
+    assert renewed.merge(EARLIER, missed_change(b"k"), 0, 0)[0][COMMAND] == missed_change(b"k")[COMMAND]
     evicted.note(EARLIER, missed_change(b"k"), False)
     assert [one[EXPECTED] for one in evicted.merge(ADDED, renewal, 0, 0)] == [NO_COPY]
 

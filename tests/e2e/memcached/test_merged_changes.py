@@ -47,3 +47,14 @@ def test_many_appends_to_a_large_item_log_it_once(is_set_late):
         client.set(b"k", b"as at a follower")
         replica.apply(Entry(1, 1, 0, [(0, 0, 0, None, work.writes, 0)]))
         assert client.get([b"k"]) == {b"k": b"".join([*parts[::-1], LARGE, *parts])}
+
+
+@pytest.mark.parametrize("text", [b"touch k 900", b"incr k 1", b"mg k N0"])
+def test_a_merged_miss_does_not_undo_a_late_set(text):
+    with BareMemcached("") as server, server.connect() as client:
+        replica = Replica(client, b"")
+        missed, (stored,) = (one[WRITES] for one in replica.execute(text, b"set k 0 0 1\r\n5")[1].operations)
+        rules, executor = replica.store.conflicts(), replica.store.executor()
+        work = executor.prepare_writes([one for write in missed for one in rules.merge(2, write, 0, now_ms())])
+        replica.run(executor.run([work], b"record", now_ms))
+        assert replica.store.merge_late([(1, stored), *((2, one) for one in work.writes)], now_ms())[:1] == [stored]
