@@ -2,8 +2,8 @@
 
 Followers get whole items (see writes). If a request does not contain the resulting item, as with incr and append, the
 leader reads the item right behind it in the same pipeline. Only the log writes the shard's keys, so nothing comes
-between the two. The reply of an ma with N, or of an mg with N and R, does not say whether it has created the item, so
-the leader also looks for the item right before it.
+between the two. The reply of an ma or an append with N, or of an mg with N and R, does not say whether it has
+created the item. So the leader also looks for the item right before it.
 
 memcached ignores the T of an ma while an unsent reply refers to the item. So such an ma starts a new pipeline if the
 current one has used its key.
@@ -396,7 +396,8 @@ def _has_flag(words: Words, letter: bytes) -> bool:
 
 def _hides_creation(words: Words) -> bool:
     """Tell whether the command may create its item without saying so in the reply."""
-    return (words[0] == b"mc:ma" or (words[0] == b"mc:mg.led" and _has_flag(words, b"R"))) and _has_flag(words, b"N")
+    may_hide = words[0] in (b"mc:ma", APPENDING) or (words[0] == b"mc:mg.led" and _has_flag(words, b"R"))
+    return may_hide and _has_flag(words, b"N")
 
 
 def _writes_of(
@@ -428,7 +429,7 @@ def _writes_of(
             return [(kind, 0, (key,), peek(key, with_value=False), step.command, 0)], ()
         effect = effect_of_probe(words, reply, probed, now_ms) or deletion(key)
         if name not in INCREMENTS:
-            return [(kind, 0, (key,), with_added_part(effect, words), b"", 0)], ()
+            return [(CREATE if is_new else kind, 0, (key,), with_added_part(effect, words), b"", 0)], ()
         item = item_in(probed, now_ms // 1000)
         if is_new:
             return ([(CREATE, 0, (key,), with_increment(effect, words), b"", 0)], ()) if item else ([], (key,))

@@ -232,11 +232,13 @@ class ItemConflicts:
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
             return [(kind, database, keys, command, NO_COPY, 0)]
+        has_item = kind == CREATE and self._is_stored and not (self._is_deleted or _expires_by(words, self._stored))
+        if has_item and (instead := without_increment(command)[1]):
+            self._has_earlier_increment |= timestamp < self._stored
+            return [(MODIFY, database, keys, instead, b"", 0)]
         if kind == CREATE and self._is_added:  # the leader's item may have expired
             added = addition(command) if timestamp > self._last else None
             return [(CREATE, database, keys, added, b"", 0)] if added else []
-        if kind == CREATE and self._is_stored and not self._is_deleted and (instead := without_increment(command)[1]):
-            return [(MODIFY, database, keys, instead, b"", 0)]
         if self._loses_to_add(timestamp, name):
             return []
         if name in MARKS:

@@ -24,7 +24,18 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
-from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, EXPECTED, KEYS, MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    DEADLINE,
+    EXPECTED,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RESERVED,
+    Write,
+)
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.memcache.forms import absolute_request, text_of
 from dynomite_mp.protocol.memcache.items import EXPIRY_MOST, Item, line_of, put
@@ -46,7 +57,7 @@ MARKS: Final = frozenset({b"mc:touch", b"mc:mg.led", b"mc:md.led"})
 """In a write, these change an item's expiry or its stale mark, and leave its value alone."""
 APPENDING: Final = b"mc:ms.more"
 APPENDING_START: Final = b"*4\r\n$10\r\nmc:ms.more\r\n"
-NOTED_INCREMENT: Final = re.compile(rb" O([ID])(\d+)\r\n")
+NOTED_INCREMENT: Final = re.compile(rb" O([IDAP])(\d+)\r\n")
 ADDED_PART: Final = re.compile(rb" O([AP])(\d+)\r\n")
 SET_LINE: Final = re.compile(rb"set +[^ ]+ +(\d+) +(\d+) +\d+ *\r\n")
 META_SET_LINE: Final = re.compile(rb"ms [^ ]+ \d+((?: F\d{1,9})?(?: T\d{1,10})?|(?: T\d{1,10} F\d{1,9}))(?: b)?\r\n")
@@ -128,17 +139,19 @@ def with_increment(effect: bytes, words: Words) -> bytes:
 
 
 def without_increment(command: bytes) -> tuple[bytes, bytes]:
-    """Return the plain command of a CREATE, and the increment that `with_increment` has noted, if any."""
+    """Return the plain command of a CREATE, and its noted increment, append or prepend, if any."""
     name, key, *item = words_in(command)
     if not (item and (noted := NOTED_INCREMENT.search(item[0]))):
         return command, b""
     plain = request(name, key, item[0][: noted.start()] + b"\r\n", item[1])
+    if noted[1] in b"AP":
+        return plain, request(APPENDING, key, line_of(b"ms", key, noted[2], b"M" + noted[1]), item[1])
     return plain, request(b"mc:ma", key, line_of(b"ma", key, b"M%b D%b" % noted.groups()))
 
 
 def repetition_in(write: Write) -> bytes:
     """Return the increment, append or prepend with which a merge repeats the write on another value, if any."""
-    if write[EXPECTED] or not write[COMMAND].startswith(b"*4\r\n$6\r\nmc:put"):
+    if write[EXPECTED] or write[KIND] == CREATE or not write[COMMAND].startswith(b"*4\r\n$6\r\nmc:put"):
         return write[EXPECTED]
     _, key, line, value = words_in(write[COMMAND])
     if not (added := ADDED_PART.search(line)):

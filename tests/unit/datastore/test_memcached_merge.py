@@ -98,3 +98,12 @@ def test_a_placeholder_gets_no_change_of_the_value_that_it_stands_for():
     assert rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0) == []
     rules.outdate(ADDED + 1, (OVERWRITE, 0, (), b"flush", b"", 0))
     assert rules.merge(ADDED + 2, write(MODIFY, item(0), INCREMENT), 0, 0) == [write(MODIFY, INCREMENT)]
+
+
+def test_an_append_that_has_created_its_item_changes_only_a_concurrent_one():
+    created = write(CREATE, with_added_part(item(0), [b"mc:ms.more", b"k", b"ms k 1 MA N0\r\n", b"1\r\n"]))
+    rules = ItemConflicts()
+    assert rules.merge(EARLIER, created, 0, 0) == [created]
+    rules.note(EARLIER + 1, created, False)
+    (merged,) = rules.merge(ADDED, created, 0, 0)
+    assert merged == write(MODIFY, request(b"mc:ms.more", b"k", b"ms k 1 MA\r\n", b"1\r\n"))
