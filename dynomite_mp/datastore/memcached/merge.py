@@ -97,6 +97,7 @@ class ItemConflicts:
                 self._reset()
             if (touch := as_intended(write)) is not write:
                 self._changes.append((timestamp, (REPLAY, *touch[1:])))
+                self._expiry_set = max(self._expiry_set, timestamp)
         if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
             return
         words = words_in(command)
@@ -152,6 +153,11 @@ class ItemConflicts:
     def _loses_to_add(self, timestamp: int, name: bytes) -> bool:
         may_lose = name in MARKS or (name == b"mc:delete" and not self._has_earlier_increment)
         return self._is_added and timestamp < self._stored and may_lose
+
+    def _extends_former_item(self, timestamp: int, words: Words, increment: bytes) -> bool:
+        """Tell whether an append belongs to an item that had gone when this side added its own."""
+        is_earlier = self._is_added and timestamp < self._stored and increment.startswith(APPENDING_START)
+        return is_earlier and (self._sender_stored == NEVER or _expires_by(words, self._stored))
 
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
@@ -239,7 +245,7 @@ class ItemConflicts:
         if kind == CREATE and self._is_added:  # the leader's item may have expired
             added = addition(command) if timestamp > self._last else None
             return [(CREATE, database, keys, added, b"", 0)] if added else []
-        if self._loses_to_add(timestamp, name):
+        if self._loses_to_add(timestamp, name) or self._extends_former_item(timestamp, words, increment):
             return []
         if name in MARKS:
             is_outdated = self._expiry_set > timestamp and name != b"mc:md.led"

@@ -1,7 +1,7 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
-from dynomite_mp.datastore.memcached.writes import miss, missed_change, with_added_part
+from dynomite_mp.datastore.memcached.writes import miss, missed_change, missed_touch, with_added_part
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
 from dynomite_mp.protocol.redis.requests import request
@@ -107,3 +107,12 @@ def test_an_append_that_has_created_its_item_changes_only_a_concurrent_one():
     rules.note(EARLIER + 1, created, False)
     (merged,) = rules.merge(ADDED, created, 0, 0)
     assert merged == write(MODIFY, request(b"mc:ms.more", b"k", b"ms k 1 MA\r\n", b"1\r\n"))
+
+
+def test_an_add_outlasts_an_append_to_a_former_item_and_a_set_before_a_missed_touch():
+    rules = ItemConflicts()
+    rules.note(EARLIER + 1, missed_touch(b"%d" % (ADDED_S - 1), b"k"), False)
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    appended = with_added_part(item(0), [b"mc:append", b"k", b"append k 0 0 1\r\n", b"1\r\n"])
+    assert rules.merge(EARLIER, write(OVERWRITE, item(0)), 0, 0) == []
+    assert rules.merge(EARLIER + 2, write(MODIFY, appended), 0, 0) == []
