@@ -36,6 +36,7 @@ from dynomite_mp.datastore.memcached.writes import (
     is_miss,
     miss,
     missed_change,
+    missed_replacement,
     missed_touch,
     repetition_in,
     stored_item,
@@ -79,7 +80,7 @@ class ItemConflicts:
         self._last = self._replaced = self._expiry_set = self._stored = self._made_stale = NEVER
         self._is_written = self._is_added = self._is_deleted = self._is_placeholder = False
         self._incremented = self._sender_changed = self._sender_stored = NEVER
-        self._has_missed_change = False
+        self._has_missed_change = self._has_missed_replacement = False
         self._is_stored = False  # no merged write has replaced this side's last whole item
         self._has_earlier_increment = False  # of the other side, on top of that item
         self._add = b""  # the command of that item, while it is an add that may be replayed
@@ -93,6 +94,7 @@ class ItemConflicts:
         if kind == CHECKPOINT or (is_miss(write) and not is_merged):
             self._add = b""
             self._has_missed_change |= _is_missed_change(write)
+            self._has_missed_replacement |= _is_missed_replacement(write)
             if command == flushed_miss(keys[0]):
                 self._reset()
             if (touch := as_intended(write)) is not write:
@@ -162,7 +164,8 @@ class ItemConflicts:
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
         misses_expiry = self._expiry_set != NEVER and not _changes_expiry(change)
-        return self._is_stored or (self._is_written and (self._made_stale != NEVER or misses_expiry))
+        is_replaced = self._is_stored or (self._has_missed_replacement and self._sender_stored == NEVER)
+        return is_replaced or (self._is_written and (self._made_stale != NEVER or misses_expiry))
 
     def outdate(self, timestamp: int, write: Write) -> None:
         keys, command, increment = write[KEYS], write[COMMAND], repetition_in(write)
@@ -230,10 +233,10 @@ class ItemConflicts:
             if self._ends_before_add(timestamp, write, words):
                 self._sender_expires = True
                 return self._restore_add(timestamp, database, keys)
-        has_new_value = self._is_stored or self._incremented != NEVER
+        has_new_value = self._is_stored or (self._incremented != NEVER and not _is_missed_replacement(write))
         if is_miss(write) and self._is_written and (has_new_value or not _is_missed_change(write)):
             touch = as_intended(write)
-            is_due = touch is not write and timestamp > self._last and not self._is_deleted
+            is_due = touch is not write and timestamp > max(self._stored, self._expiry_set) and not self._is_deleted
             return [(MODIFY, database, keys, touch[COMMAND], NO_COPY, 0)] if is_due else []
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
@@ -318,7 +321,7 @@ def _increment_in(write: Write) -> bytes:
 def write_of_miss(words: Words) -> Callable[[bytes], Write]:
     """Return what makes the write of a key for which a client's command has found no item."""
     if words[0] not in TOUCHES:
-        return missed_change
+        return missed_replacement if words[0] in (b"mc:replace", b"mc:cas", b"mc:ms.led") else missed_change
     return partial(missed_touch, expiry) if (expiry := _expiry_in(words)).isdigit() else miss
 
 
@@ -328,7 +331,11 @@ def ends_item(words: Words, now_us: int) -> bool:
 
 
 def _is_missed_change(write: Write) -> bool:
-    return write[COMMAND] == missed_change(write[KEYS][0])[COMMAND]
+    return write[COMMAND] == missed_change(write[KEYS][0])[COMMAND] or _is_missed_replacement(write)
+
+
+def _is_missed_replacement(write: Write) -> bool:
+    return write[COMMAND] == missed_replacement(write[KEYS][0])[COMMAND]
 
 
 def _expires_by(words: Words, timestamp: int) -> bool:

@@ -104,6 +104,11 @@ def missed_change(key: bytes) -> Write:
     return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"Ochange")), b"", 0
 
 
+def missed_replacement(key: bytes) -> Write:
+    """Return the miss of a replace or cas. Not even an increment or append of the old value undoes this one."""
+    return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"Oreplace")), b"", 0
+
+
 def missed_touch(expiry: bytes, key: bytes) -> Write:
     """Return the miss of a command with a new expiry time. A set that it has overtaken gets that time."""
     return MODIFY, 0, (key,), request(b"mc:md", key, line_of(b"md", key, b"OT%d" % int(expiry))), b"", 0

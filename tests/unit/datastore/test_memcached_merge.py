@@ -1,7 +1,13 @@
 """Merges of an add with items that had expired before it. Timestamps are in microseconds."""
 
 from dynomite_mp.datastore.memcached.merge import NO_COPY, ItemConflicts
-from dynomite_mp.datastore.memcached.writes import miss, missed_change, missed_touch, with_added_part
+from dynomite_mp.datastore.memcached.writes import (
+    miss,
+    missed_change,
+    missed_replacement,
+    missed_touch,
+    with_added_part,
+)
 from dynomite_mp.protocol.log.entries import COMMAND, CREATE, EXPECTED, MODIFY, OVERWRITE
 from dynomite_mp.protocol.memcache.items import Item, put
 from dynomite_mp.protocol.redis.requests import request
@@ -116,3 +122,12 @@ def test_an_add_outlasts_an_append_to_a_former_item_and_a_set_before_a_missed_to
     appended = with_added_part(item(0), [b"mc:append", b"k", b"append k 0 0 1\r\n", b"1\r\n"])
     assert rules.merge(EARLIER, write(OVERWRITE, item(0)), 0, 0) == []
     assert rules.merge(EARLIER + 2, write(MODIFY, appended), 0, 0) == []
+
+
+def test_an_increment_keeps_no_value_that_the_other_side_has_tried_to_replace():
+    counted, evicted, increment = ItemConflicts(), ItemConflicts(), write(MODIFY, item(0), INCREMENT)
+    counted.note(ADDED, increment, False)
+    assert counted.merge(EARLIER, missed_change(b"k"), 0, 0) == []
+    assert counted.is_removal(*counted.merge(EARLIER, missed_replacement(b"k"), 0, 0))
+    evicted.note(EARLIER, missed_replacement(b"k"), False)
+    assert evicted.merge(ADDED, increment, 0, 0) == [write(MODIFY, INCREMENT, NO_COPY)]
