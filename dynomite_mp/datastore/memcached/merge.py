@@ -157,13 +157,19 @@ class ItemConflicts:
         return self._is_added and timestamp < self._stored and may_lose
 
     def _extends_former_item(self, timestamp: int, words: Words, increment: bytes) -> bool:
-        """Tell whether an append belongs to an item that had gone when this side added its own."""
-        is_earlier = self._is_added and timestamp < self._stored and increment.startswith(APPENDING_START)
-        return is_earlier and (self._sender_stored == NEVER or _expires_by(words, self._stored))
+        """Tell whether a change belongs to an item that had gone when this side added its own.
+
+        In doubt an increment counts, and an append does not, because it could corrupt the value."""
+        if not (self._is_added and timestamp < self._stored and increment) or words[0] in MARKS:
+            return False
+        signs = self._sender_stored == NEVER, _expires_by(words, self._stored)
+        return any(signs) if increment.startswith(APPENDING_START) else all(signs)
 
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
         misses_expiry = self._expiry_set != NEVER and not _changes_expiry(change)
+        if misses_expiry and self._expiry_set > max(self._last, self._sender_stored):  # of a missed touch
+            return True
         is_replaced = self._is_stored or (self._has_missed_replacement and self._sender_stored == NEVER)
         return is_replaced or (self._is_written and (self._made_stale != NEVER or misses_expiry))
 
@@ -321,7 +327,9 @@ def _increment_in(write: Write) -> bytes:
 def write_of_miss(words: Words) -> Callable[[bytes], Write]:
     """Return what makes the write of a key for which a client's command has found no item."""
     if words[0] not in TOUCHES:
-        return missed_replacement if words[0] in (b"mc:replace", b"mc:cas", b"mc:ms.led") else missed_change
+        is_deletion = words[0] == b"mc:md.led" and b"I" not in flags_in(words)
+        replaces = is_deletion or words[0] in (b"mc:replace", b"mc:cas", b"mc:ms.led")
+        return missed_replacement if replaces else missed_change
     return partial(missed_touch, expiry) if (expiry := _expiry_in(words)).isdigit() else miss
 
 

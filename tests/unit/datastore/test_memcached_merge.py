@@ -131,3 +131,15 @@ def test_an_increment_keeps_no_value_that_the_other_side_has_tried_to_replace():
     assert counted.is_removal(*counted.merge(EARLIER, missed_replacement(b"k"), 0, 0))
     evicted.note(EARLIER, missed_replacement(b"k"), False)
     assert evicted.merge(ADDED, increment, 0, 0) == [write(MODIFY, INCREMENT, NO_COPY)]
+
+
+def test_an_expired_counter_adds_nothing_to_its_successor():
+    rules = ItemConflicts()
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    assert rules.merge(EARLIER, write(MODIFY, item(ADDED_S - 1), INCREMENT), 0, 0) == []
+
+
+def test_an_increment_copies_no_item_without_the_expiry_time_of_a_missed_touch():
+    rules = ItemConflicts()
+    rules.note(ADDED, missed_touch(b"%d" % (ADDED_S + 3), b"k"), False)
+    assert rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0) == [write(MODIFY, INCREMENT, NO_COPY)]
