@@ -205,7 +205,7 @@ Fault = Callable[[Stage, Node, random.Random], Strike]
 
 
 def nothing() -> None:
-    """The `heal` of a fault that the node recovers from by itself."""
+    """Do nothing, because the node recovers from this fault by itself."""
 
 
 def no_fault(stage: Stage, victim: Node, rng: random.Random) -> Strike:

@@ -154,7 +154,7 @@ def test_only_the_compared_peer_makes_a_tree_but_all_are_judged(cluster: Cluster
 
 
 def test_a_stale_replica_is_repaired_from_a_current_one(cluster: Cluster) -> None:
-    """A write that only this node has, and no timestamps: it was cut off, and was started anew."""
+    """A write that only this node has, and no timestamps: the node was partitioned, and then restarted."""
     (key,) = own_keys(cluster, 1)
     cluster.own.held[key] = KeyState(2)
     others = [peer.address for peer in cluster.peers if token_of(key) in peer.ranges]
