@@ -14,6 +14,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from dynomite_mp.backup.connection import Unavailable, open_socket
+from dynomite_mp.backup.currency import doubt_in
 from dynomite_mp.cli import commands
 from tests.kit import rdb_values
 from tests.kit.admin_port import get
@@ -27,6 +28,15 @@ def at(node):
 
 def url_of(store):
     return f"redis://{store.host}:{store.port}"
+
+
+def wait_sources(nodes):
+    """Wait until a backup may read any of the nodes. Just after a start, it takes the first rack that is ready."""
+
+    def doubts():
+        return [doubt_in(json.loads(get(node, "/health/cluster")[1])) for node in nodes]
+
+    wait_for(lambda: not any(doubts()), 60, "all nodes to be current")
 
 
 def hide_admin_port(monkeypatch, hidden, contact):

@@ -12,11 +12,12 @@ from tests.kit import rdb_values as kit
 from tests.kit.cluster import Cluster, running_cluster, target
 from tests.kit.nodes import wait_for
 from tests.kit.one_node import Findings
-from tests.kit.transfers import Command, Writer, at
+from tests.kit.transfers import Command, Writer, at, wait_sources
 
 TOPIC = "backup"
 TITLE = "1,000,000 keys go from 3 racks x 2 nodes, one of them killed, to 2 racks x 3 nodes and to RocksDB"
 SHORT = "--keys 10000"
+ALONE = True  # a backup skips a rack that lags, and the killed node must be a source
 QUORUM = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
 ROCKSDB = {"datastore_engine": "rocksdb", "datastore_persistence": "aof_everysec"}
 GROWTH_BYTES = 10 << 20
@@ -30,6 +31,7 @@ def counters(rng, keys):
 def back_up(cluster: Cluster, location: Path, name: str, findings: Findings, *, kills: bool) -> tuple[int, int]:
     """Return the number of keys, and the command's peak memory."""
     contact, victim = cluster.racks["dc1", "r1"]
+    wait_sources(cluster.nodes)
     with (
         Writer([target(cluster.racks["dc1", "r3"][0])], LOAD_PER_SECOND, 500, counters) as writer,
         Command("backup", "create", location, "--name", name, *at(contact)) as command,

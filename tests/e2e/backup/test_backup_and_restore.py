@@ -23,7 +23,7 @@ from tests.kit.cluster import rest, running_cluster
 from tests.kit.load.disk_store import giving_datastore
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import STATS_PORT, wait_for
-from tests.kit.transfers import Command, at, fails, succeeds, tool
+from tests.kit.transfers import Command, at, fails, succeeds, tool, wait_sources
 
 DATABASES = (0, 1, 15)
 POSITION = b"\xffdyno:log:0"
@@ -49,6 +49,7 @@ def source(tmp_path_factory):
                 kit.run(link, [("SELECT", database), *kit.usual_commands()])
             kit.run(link, [("FUNCTION", "LOAD", kit.LIBRARY)])
         expected = content(first)
+        wait_sources(cluster.nodes)
         with first.store() as store:  # neither may reach a backup
             strays = POSITION, cluster.key_of(cluster.nodes[1], "not owned")
             kit.run(store, [("SET", key, 1) for key in strays])
@@ -244,6 +245,7 @@ def test_another_rack_is_read_when_a_source_fails(source, empty, tmp_path, monke
         yield data
 
     monkeypatch.setattr(Replica, "snapshot", snapshot)
+    wait_sources(cluster.nodes)
     result = succeeds("backup", "create", tmp_path / "b", "--pause", *at(cluster.nodes[0]))
     assert result["sources"] == ["dc1/r1/0", "dc1/r2/0"] and "another rack" in result["notes"][0]
     assert len(list(tmp_path.glob("b/*/*"))) == 3

@@ -29,7 +29,7 @@ from tests.kit.cluster import LAYOUTS, contents, primary_first, running_cluster
 from tests.kit.faults import both_ways, running_stage
 from tests.kit.load.bare_store import Child, free_port, wait_for_ping
 from tests.kit.nodes import CLIENT_PORT, PRODUCT, REPO, STATS_PORT, conf_text, wait_for
-from tests.kit.transfers import Command, at, fails, hide_admin_port, succeeds, url_of
+from tests.kit.transfers import Command, at, fails, hide_admin_port, succeeds, url_of, wait_sources
 
 KEYS = 300
 LEVELS = {"read_consistency": "DC_QUORUM", "write_consistency": "DC_QUORUM"}
@@ -352,6 +352,7 @@ def test_a_partitioned_node_is_no_source_of_a_backup(tmp_path):
         victim, third = (node for node in stage.cluster.nodes if node is not leader)
         leader.call("SET", "key", 1)
         stage.cluster.wait_equal()
+        wait_sources([victim])
         recorded, rack = tmp_path / "recorded", ("--rack", victim.conf["rack"])
         with Command("backup", "create", recorded, "--follow", "--interval", 0.1, *rack, *at(victim)) as recording:
             recording.wait_for("recording changes")
