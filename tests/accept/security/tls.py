@@ -41,6 +41,7 @@ from tests.kit.one_node import Findings
 TOPIC = "tls"
 TITLE = "usual clients, a switch-over under load and a storm of handshakes"
 SHORT = "switch rotate"
+ALONE = True  # it counts every lost link, also that of a node without CPU time
 LAYOUT = LAYOUTS["3x2"]
 KEYS, STORM_CLIENTS = 100, 2000
 FAILOVER_COUNTERS = ("peer_ejects", "server_ejects", "link_state_changes", "log_elections")
