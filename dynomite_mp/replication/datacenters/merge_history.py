@@ -174,7 +174,11 @@ class MergeHistory:
         if floor is None:
             floor = positions.floor(place)
         floor = {} if covers(seen, floor) else floor
-        if is_covered and not (window.is_on_disk or window.has_marks or ranges or floor):
+        if window.is_on_disk:
+            keys = dict.fromkeys(keys)
+            yield from self._load(keys)
+        has_omitted = bool(window.omitted) and not window.omitted.keys().isdisjoint(keys)
+        if is_covered and not (has_omitted or window.has_marks or ranges or floor):
             return {}
         found = {key: Marks() for key in keys}
         for key, marks in () if is_covered else positions.marks_of(found).items():
@@ -184,13 +188,7 @@ class MergeHistory:
             writes = marks.writes.items()
             marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in writes}
             found[key] = marks
-        paused = self.loaded
         for key, marks in found.items():
-            if window.is_on_disk:
-                self.loaded += window.load(key, self._env.limits.history_bytes // KEY_SHARE)
-            if self.loaded > paused + LOADED_PER_PAUSE:
-                paused = self.loaded
-                yield from self._copy.datastore.pause()
             if own := window.keys.get(key):
                 marks.join(own.marks or Marks(contains=own.contains))
                 marks.contains = joined(marks.contains, own.contains)
@@ -201,3 +199,11 @@ class MergeHistory:
             for owns, vector in ranges:
                 marks.contains = joined(marks.contains, vector) if owns(key) else marks.contains
         return found
+
+    def _load(self, keys: Iterable[bytes]) -> Job[None]:
+        paused, most_bytes = self.loaded, self._env.limits.history_bytes // KEY_SHARE
+        for key in keys:
+            self.loaded += self.window.load(key, most_bytes)
+            if self.loaded > paused + LOADED_PER_PAUSE:
+                paused = self.loaded
+                yield from self._copy.datastore.pause()

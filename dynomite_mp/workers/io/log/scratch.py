@@ -19,13 +19,12 @@ PRAGMA synchronous = OFF;
 PRAGMA secure_delete = OFF;
 PRAGMA journal_mode = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA cache_size = -8192;
 CREATE TABLE notes (key BLOB, kind INTEGER, number INTEGER, seq INTEGER, clock INTEGER, sum INTEGER, note BLOB);
 CREATE INDEX by_key ON notes (key, kind, number);
 """
-LATEST: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind = 0 ORDER BY number DESC"
+LATEST: Final = "SELECT number, kind, seq, clock, sum, note FROM notes WHERE key = ? ORDER BY kind DESC, number DESC"
 PAGE: Final = "SELECT number, sum, note FROM notes WHERE key = ? AND kind = 0 AND number > ? ORDER BY number LIMIT ?"
-OTHERS: Final = "SELECT number, seq, clock, sum, note FROM notes WHERE key = ? AND kind > 0"
-NUMBER, SEQ, CLOCK, SUM, NOTE = range(5)  # the columns of LATEST and OTHERS
 OVERWRITTEN: Final = "DELETE FROM notes WHERE key = ? AND kind < 2 AND number < ? AND clock <= ?"
 REPLACED: Final = "DELETE FROM notes WHERE key = ? AND kind = ? AND number < ?"
 
@@ -61,16 +60,15 @@ class ScratchFile:
             connection.executemany(REPLACED, ((key, kind, at) for (key, kind), (at, _) in lasts if kind != overwrite))
 
     def get(self, key: bytes, since: int, most_bytes: int) -> tuple[list[bytes], tuple[int, int] | None]:
-        omitted = None
+        rows, omitted = [], None
         with _as_os_error():
-            rows = [row for row in self._connection.execute(OTHERS, (key,)) if row[SEQ] > since]
-            for row in self._connection.execute(LATEST, (key,)):
-                most_bytes -= len(row[NOTE])
-                if row[SEQ] <= since or most_bytes < 0:
-                    omitted = (row[SEQ], row[CLOCK]) if row[SEQ] > since else None
+            for number, kind, seq, clock, checksum, note in self._connection.execute(LATEST, (key,)):
+                if not kind and (seq <= since or (most_bytes := most_bytes - len(note)) < 0):
+                    omitted = (seq, clock) if seq > since else None
                     break
-                rows.append(row)
-        return [_checked(row[NOTE], row[SUM]) for row in sorted(rows)], omitted
+                if seq > since:
+                    rows.append((number, _checked(note, checksum)))
+        return [note for _, note in sorted(rows)], omitted
 
     def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
         with _as_os_error():
