@@ -164,6 +164,17 @@ class FlushRules(Protocol):
     def is_whole(self, write: Write) -> bool:
         """Whether it replaces or deletes the value of its key."""
 
+    def replaces(self, write: Write) -> bool:
+        """Whether its client has replaced, deleted or invalidated the value, or has found none."""
+
+    def deletion(self, key: bytes) -> Write:
+        """Return the overwrite for a key of which neither side has the right value."""
+
+    def beside_unknown(self, merged: Sequence[Write], is_earlier: bool) -> list[Write]:
+        """Adapt the result of Conflicts.merge to a concurrent write that the log no longer has.
+
+        `is_earlier`: that write is a later change of the value or of its deadline."""
+
     def outlives_flush(self, key: bytes) -> bool:
         """Whether flushes leave that key and its writes alone."""
 
@@ -300,6 +311,10 @@ class Datastore(Protocol):
     def by_key(self, write: Write) -> list[Write]:
         """One write for each key that it writes, because the merge rules take one key at a time. If the command
         cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
+
+    def accumulates(self, write: Write) -> str:
+        """A name for the writes that only add to a key, such as increments, and otherwise "". Concurrent writes with
+        the same name have no effect on Conflicts.merge."""
 
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""

@@ -5,11 +5,22 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
-from dynomite_mp.datastore.memcached.merge import NO_COPY
+from dynomite_mp.datastore.memcached.merge import NO_COPY, beside_unknown, is_invalidation
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
 from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, flushed_miss, repetition_in
 from dynomite_mp.datastore.work import Work
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, EXPECTED, KIND, MODIFY, OVERWRITE, RESERVED, Write, unpack
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    CREATE,
+    EXPECT,
+    EXPECTED,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RESERVED,
+    Write,
+    unpack,
+)
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.memcache.forms import relative_request, text_of
 from dynomite_mp.protocol.memcache.items import item_in, put
@@ -49,6 +60,15 @@ class Keyspace:
     def is_whole(self, write: Write) -> bool:
         is_change = write[KIND] == EXPECT or repetition_in(write) or not write[COMMAND]
         return not is_change and words_in(write[COMMAND])[0] not in MARKS
+
+    def replaces(self, write: Write) -> bool:
+        return write[KIND] in (OVERWRITE, CREATE, MODIFY) and (self.is_whole(write) or is_invalidation(write))
+
+    def deletion(self, key: bytes) -> Write:
+        return OVERWRITE, 0, (key,), deletion(key), b"", 0
+
+    def beside_unknown(self, merged: Sequence[Write], is_earlier: bool) -> list[Write]:
+        return beside_unknown(merged, is_earlier)
 
     def outlives_flush(self, key: bytes) -> bool:
         return key == KEY

@@ -16,7 +16,7 @@ docs/memcached.md states the rules for users.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from typing import Final
@@ -27,6 +27,7 @@ from dynomite_mp.datastore.memcached.writes import (
     APPENDING,
     APPENDING_START,
     MARKS,
+    OVERWRITES,
     Words,
     addition,
     as_intended,
@@ -85,8 +86,11 @@ class ItemConflicts:
         self._has_earlier_increment = False  # of the other side, on top of that item
         self._add = b""  # the command of that item, while it is an add that may be replayed
         self._sender_expires = False  # the other side's item ends before that add, so its increments do not count
+        self._expiring: list[Write] = []  # see `_renewed`
         self._changes: list[tuple[int, Write]] = []  # increments and expiries since the item was replaced
-        self._creations: list[tuple[int, Write]] = []  # the increments of an ma with N, for an earlier whole item
+        self._before_add: list[tuple[int, Write]] = []
+        """The changes of an item that was evicted before the add, and the increment of an ma with N. They are replayed
+        only on an earlier whole item."""
 
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         (kind, database, keys, command, _, _), increment = write, repetition_in(write)
@@ -119,14 +123,17 @@ class ItemConflicts:
             self._changes.append((timestamp, (REPLAY, database, keys, increment, b"", 0)))
         else:
             self._is_added, self._is_deleted, self._is_placeholder = kind == CREATE, name == b"mc:delete", False
+            if self._is_added:
+                self._before_add += [one for one in self._changes if one[WHEN] <= timestamp]
+            else:
+                self._before_add = [one for one in self._before_add if one[WHEN] > timestamp]
             self._changes = [one for one in self._changes if one[WHEN] > timestamp]  # they were replayed on a late item
             # The item before an add has expired. So has any item that is older than its expiry time or stale mark.
             ended = max(self._expiry_set, self._made_stale) if self._is_added else timestamp
             self._replaced = max(self._replaced, ended)
             self._stored, self._is_stored, self._has_earlier_increment = timestamp, True, False
             self._add, instead = without_increment(command) if self._is_added else (b"", b"")
-            self._creations = [one for one in self._creations if one[WHEN] > timestamp]
-            self._creations += [(timestamp, (REPLAY, database, keys, instead, b"", 0))] if instead else []
+            self._before_add += [(timestamp, (REPLAY, database, keys, instead, b"", 0))] if instead else []
 
     def _precedes_add(self, timestamp: int) -> bool:
         return bool(self._add) and self._replaced <= timestamp < self._stored
@@ -162,8 +169,8 @@ class ItemConflicts:
         In doubt an increment counts, and an append does not, because it could corrupt the value."""
         if not (self._is_added and timestamp < self._stored and increment) or words[0] in MARKS:
             return False
-        signs = self._sender_stored == NEVER, _expires_by(words, self._stored)
-        return any(signs) if increment.startswith(APPENDING_START) else all(signs)
+        is_doubtful = increment.startswith(APPENDING_START) and self._sender_stored == NEVER
+        return is_doubtful or _expires_by(words, self._stored)
 
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
@@ -225,11 +232,26 @@ class ItemConflicts:
         return timestamp > self._last and not misses_increments
 
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
-        (kind, database, keys, command, _, _), increment = write, repetition_in(write)
-        if kind in (EXPECT, REPLAY, CHECKPOINT) or self._replaced > timestamp:
+        if write[KIND] in (EXPECT, REPLAY, CHECKPOINT) or self._replaced > timestamp:
             return []
-        words = words_in(command)
-        name = words[0]
+        words, increment = words_in(write[COMMAND]), repetition_in(write)
+        return self._renewed(timestamp, write, words, increment) + self._merge(timestamp, write, words, increment)
+
+    def _renewed(self, timestamp: int, write: Write, words: Words, increment: bytes) -> list[Write]:
+        """Keep the increments of an item that expires before this side's add. Return them if the sender renews it."""
+        if not (increment and self._is_added) and words[0] not in MARKS:
+            self._expiring = []
+        elif self._extends_former_item(timestamp, words, increment):
+            if not increment.startswith(APPENDING_START) and len(self._expiring) < REPEATED_MOST:
+                self._expiring.append((MODIFY, 0, write[KEYS], increment, NO_COPY, 0))
+        elif self._is_added and _changes_expiry(words) and not _expires_by(words, max(timestamp, self._stored)):
+            renewed, self._expiring = self._expiring, []
+            self._has_earlier_increment |= bool(renewed)
+            return renewed
+        return []
+
+    def _merge(self, timestamp: int, write: Write, words: Words, increment: bytes) -> list[Write]:
+        (kind, database, keys, command, _, _), name = write, words[0]
         if increment or name in MARKS:
             self._sender_changed = timestamp
         elif not is_miss(write):
@@ -267,12 +289,31 @@ class ItemConflicts:
             repeated = MODIFY, database, keys, increment, NO_COPY if self._outdates_sender(words) else b"", 0
             marks = [_stale_mark(keys[0])] if self._made_stale > max(timestamp, self._stored) else []
             return [] if self._is_deleted or self._is_placeholder else [repeated, *marks]
-        creations = () if kind == CREATE else self._creations
-        later = [one for one in (*creations, *self._changes) if one[WHEN] > timestamp]
+        before_add = () if kind == CREATE else self._before_add
+        later = [one for one in (*before_add, *self._changes) if one[WHEN] > timestamp]
         later = folded(later) if len(later) > UNFOLDED_MOST else later
         if len(later) > REPEATED_MOST:  # neither side has the right value, and a cache may miss
             return [(OVERWRITE, database, keys, deletion(keys[0]), b"", 0)]
         return [write, *_with_joined_appends([change for _, change in later])]
+
+
+def beside_unknown(merged: Sequence[Write], is_earlier: bool) -> list[Write]:
+    """See FlushRules. The sender's item is missing the unknown write, so no change may ask for that item.
+
+    A later unknown change cannot be repeated on a new value, so the item is deleted then. Increments, appends and stale
+    marks count in any order, and an earlier expiry time loses.
+    """
+    if is_earlier and merged and merged[0][COMMAND]:
+        name, keys = words_in(merged[0][COMMAND])[0], merged[0][KEYS]
+        if name in TOUCHES:
+            return []
+        if name in OVERWRITES:
+            return [(OVERWRITE, 0, keys, deletion(keys[0]), b"", 0)]
+    return [(MODIFY, 0, one[KEYS], one[COMMAND], NO_COPY, 0) if one[KIND] == MODIFY else one for one in merged]
+
+
+def is_invalidation(write: Write) -> bool:
+    return write[COMMAND].startswith(b"*3\r\n$9\r\nmc:md.led\r\n")
 
 
 def _with_joined_appends(replays: list[Write]) -> Iterator[Write]:

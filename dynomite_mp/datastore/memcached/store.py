@@ -119,6 +119,9 @@ class MemcacheStore:
     def by_key(self, write: Write) -> list[Write]:
         return [write]
 
+    def accumulates(self, write: Write) -> str:
+        return ""
+
     def copies_key(self, write: Write) -> bool:
         return False
 

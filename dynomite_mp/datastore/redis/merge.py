@@ -6,7 +6,7 @@ key_conflicts.pyx carries them out.
 
 from typing import Final, NamedTuple
 
-from dynomite_mp.protocol.log.entries import COMMAND, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, KIND, MODIFY, Write
 
 FLOAT_STEP_AT: Final = {"incrbyfloat": 2, "hincrbyfloat": 3, "zincrby": 2}
 """The commands that may add a fraction, each with the place of that argument."""
@@ -74,3 +74,9 @@ RULES: Final = {
 
 def name_of(write: Write) -> bytes:
     return write[COMMAND][:64].split(b"\r\n")[2].lower() if write[COMMAND] else b""
+
+
+def accumulates(write: Write) -> str:
+    """See Datastore.accumulates."""
+    meaning = MEANINGS.get(name_of(write), OTHER) if write[KIND] == MODIFY and not write[DEADLINE] else OTHER
+    return meaning.family if meaning.action in ("commute", "add", "push") else ""

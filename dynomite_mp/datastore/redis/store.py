@@ -6,7 +6,7 @@ from itertools import accumulate
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions, TimedWrite
-from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, renames, torn_file
+from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, merge, renames, torn_file
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -124,6 +124,9 @@ class RedisStore:
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
+
+    def accumulates(self, write: Write) -> str:
+        return merge.accumulates(write)
 
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)

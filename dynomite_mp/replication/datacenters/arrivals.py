@@ -158,21 +158,19 @@ class Arrivals:
         is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
-        if self._datastore.flush_rules and not any(one.overwritten > entry.time for one in unseen):
-            has_later = key not in self._window.omitted and any(one.clock > entry.time for one in unseen)
-            if is_outdated or (has_later and write[KIND] != EXPECT):
-                return self._eviction(key)  # the later write is unknown, so it cannot be repeated on top of this one
+        if (rules := self._datastore.flush_rules) and all(one.overwritten <= entry.time for one in unseen):
+            latest = max((one.clock for one in unseen), default=0)
+            is_earlier = is_outdated or (latest > entry.time and key not in self._window.omitted)
+            merged = self._merger.merge(entry, write)
+            return rules.beside_unknown(merged, is_earlier) if latest else merged
         return [] if is_outdated else self._merger.merge(entry, write)
-
-    def _eviction(self, key: bytes) -> list[Write]:
-        assert self._datastore.flush_rules is not None
-        return [(OVERWRITE, 0, (key,), self._datastore.flush_rules.miss(key)[COMMAND], b"", 0)]
 
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
     ) -> list[Merged]:
         """Merge a page of a catch-up. `owners`: see Positions."""
-        is_whole = partial(self._datastore.discards_value, now_ms=0) if self._datastore.flush_rules else None
+        rules = self._datastore.flush_rules
+        is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
         page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
@@ -209,7 +207,7 @@ class Arrivals:
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
-            taken = self._eviction(key) if verdict.deletes else taken
+            taken = [rules.deletion(key)] if rules and verdict.deletes else taken
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged

@@ -14,7 +14,6 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
-    OVERWRITE,
     REPLY,
     RESERVED,
     SENT_VALUE,
@@ -22,6 +21,7 @@ from dynomite_mp.protocol.log.entries import (
     WANTED,
     WRITES,
     Entry,
+    Write,
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
@@ -136,7 +136,9 @@ def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     return keys | {fields[VALUE_KEY] for fields in replies if fields[VALUE_MARKS:] and fields[VALUE_MARKS]}
 
 
-def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> set[bytes]:
+def note_marks(
+    entry: Entry, own_number: int, marks: Mapping[bytes, Marks], replaces: Callable[[Write], bool]
+) -> set[bytes]:
     """Add an entry to the marks of its keys. Return the keys whose marks have changed."""
     changed: set[bytes] = set()
     for (origin, number, _, reply, writes, source), _, clock in timed_operations(entry):
@@ -149,7 +151,8 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number = OWN, own_number
-        for kind, _, keys, _, content, _ in writes:
+        for write in writes:
+            kind, _, keys, _, content, _ = write
             for key in keys if kind != EXPECT else ():
                 changed.add(key)
                 own = marks[key]
@@ -161,5 +164,5 @@ def note_marks(entry: Entry, own_number: int, marks: Mapping[bytes, Marks]) -> s
                     own.value = ValueMark(origin, number, clock)
                     own.contains = fields[VALUE_CONTAINS] if fields else own.contains
                 elif kind != WANTED:
-                    own.add(origin, Mark(number, clock, clock if kind == OVERWRITE else 0))
+                    own.add(origin, Mark(number, clock, clock if replaces(write) else 0))
     return changed

@@ -328,7 +328,7 @@ class Batches:
         if not self._is_recent(origin, request):
             missed, overtaking = self._missed[origin], self._missed[origin].overtaking
             dropped = missed.outdated(writes, acknowledged, self._env) | missed.superseded(request)
-            writes = [write for write in writes if write[KEYS][0] not in dropped]
+            writes = [one for one in writes if one[KEYS][0] not in dropped] + missed.deletions(dropped, acknowledged)
             losing |= missed.overwritten(work.keys, acknowledged)
         elif recent := self._later.meeting(work.keys, acknowledged):
             overtaking = self._later.overtaking(origin, request, recent)

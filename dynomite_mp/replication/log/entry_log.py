@@ -123,6 +123,11 @@ class ChangeTable(RebasedChanges):
         super().__init__(stored)
         self._datastore = datastore
 
+    def replaces(self, write: Write) -> bool:
+        """Return whether the write makes the earlier values of its keys invalid."""
+        rules = self._datastore.flush_rules if self._datastore else None
+        return write[KIND] == OVERWRITE or (rules is not None and rules.replaces(write))
+
     def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
         """Return the rows of the keys that these entries change. A merged write may be older than the value that it
         changes, so it never lowers the key's timestamp."""
@@ -136,6 +141,19 @@ class ChangeTable(RebasedChanges):
             for key in keys:
                 before = rows.get(key) or stored.get(key) or Change(0, 0)
                 rows[key] = _merged_row(seq, operation, before) if operation else before._replace(seq=seq)
+        return self._with_replacements(page, rows) if self._datastore and self._datastore.flush_rules else rows
+
+    def _with_replacements(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
+        """Add when each value of a cache was replaced. A later touch or increment must not make an old value win."""
+        latest: dict[bytes, tuple[int, int]] = {}
+        for entry in page:
+            for _, _, timestamp, _, writes, _ in filter(itemgetter(TIMESTAMP), entry.operations):
+                keys = (key for write in unkept(writes) if self.replaces(write) for key in write[KEYS])
+                latest |= dict.fromkeys(keys, (entry.seq, timestamp))
+        latest |= {key: (row.replaced_seq, row.replaced_us) for key, row in self.get(rows.keys() - latest).items()}
+        for key in rows.keys() & latest:
+            seq, timestamp = latest[key]
+            rows[key] = rows[key]._replace(replaced_seq=seq, replaced_us=timestamp)
         return rows
 
     def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
@@ -377,7 +395,7 @@ class EntryLog:
         stored = self.changes.get(keys)
         marks = {key: Marks.unpacked(stored[key].marks if key in stored else b"") for key in keys}
         for entry in page:
-            for key in note_marks(entry, self.number_of(entry.seq), marks).difference(rows):
+            for key in note_marks(entry, self.number_of(entry.seq), marks, self.changes.replaces).difference(rows):
                 rows[key] = stored.get(key, Change(0, 0))
         rows = {key: row._replace(marks=marks[key].packed) for key, row in rows.items()}
         if self.changes.span.after == self.changes.span.through:

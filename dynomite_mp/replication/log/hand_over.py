@@ -112,6 +112,7 @@ class HandOver:
         self._unsent: list[Entry] | None = None  # a page whose job was interrupted
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
+        self._replaced: dict[bytes, int] = {}  # of a cache whose log has overflowed: see Change.replaced_us
         self._wanted: dict[bytes, None] = {}
         self._page_keys = PAGE_KEYS_FIRST
         self._listed: list[bytes] = []  # by the scan, and not yet sent
@@ -247,6 +248,7 @@ class HandOver:
             if operations := [self._at_leader(one) for one in map(_whole, early) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
+                self._note_replacements(operations)
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
@@ -258,6 +260,11 @@ class HandOver:
         self._entries.send(fresh)
         self._pages = self._pages if page else None
         yield from self._copy.datastore.pause()
+
+    def _note_replacements(self, operations: Sequence[Operation]) -> None:
+        if self._has_gap and (rules := self._copy.datastore.flush_rules):
+            for _, _, timestamp, _, writes, _ in operations:
+                self._replaced |= {key: timestamp for write in filter(rules.replaces, writes) for key in write[KEYS]}
 
     def _outlives_flush(self, key: bytes) -> bool:
         rules = self._copy.datastore.flush_rules
@@ -307,6 +314,9 @@ class HandOver:
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         if is_conditional and self._env.peers.is_current(self._leader):
             payload = additions(datastore, self._source, writes)
+        elif is_wanted and self._replaced and self._env.peers.is_current(self._leader):
+            replaced = {key: self._replaced[key] for key in keys if key in self._replaced}
+            payload = self._source, writes, timestamps, False, replaced
         else:  # a leader of release 0.3.0 does not check which keys it has
             payload = self._source, datastore.if_absent(writes) if is_conditional else writes, timestamps
         pending = self._send_page(payload)
@@ -335,6 +345,8 @@ class HandOver:
             if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
+            if in_gap and self._copy.datastore.flush_rules:
+                self._replaced.setdefault(key, change.replaced_after(self._fork))
 
     def _value_time(self, seq: int, timestamp: int) -> int:
         """Return the timestamp of a value to hand over. A copied value loses a tie: the leader has then merged that

@@ -6,7 +6,7 @@ The log has both, so they need no replication of their own, and any new leader c
 from array import array
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, NamedTuple
@@ -20,6 +20,7 @@ from dynomite_mp.protocol.log.entries import (
     DATABASE,
     DEADLINE,
     EXPECT,
+    EXPECTED,
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
@@ -44,12 +45,13 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
+from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
 
 REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
 NOTE_BYTES: Final = 300  # in memory, beside its content
+KEY_BYTES: Final = 100
 
 
 @dataclass(slots=True)
@@ -138,6 +140,9 @@ class KeyHistory:
     notes: int = 0
     loaded_until: int | None = -1
     """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
+    replaced_us: int = 0
+    merged_replaced_us: int = 0
+    """In a cache: when the leader's side has last replaced the value, and when a merged write has."""
 
 
 class Merge:
@@ -159,6 +164,10 @@ class Merge:
         self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
         self.scan = Scan(since, since)
         self._loaded: dict[bytes, KeyHistory] = {}
+        self._accumulated: dict[bytes, str] = {}
+        """The name from Datastore.accumulates, if all notes of the key have the same. A further write with that name
+        needs none of them. Loading them for each write would make the merge of busy keys quadratic."""
+        self._accumulated_room_bytes = most_bytes // 2
         self._is_unshared: dict[bytes, bool] = {}
         """By a key that `existed`: whether the other side did not have it, for example because it had lost its
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
@@ -182,8 +191,8 @@ class Merge:
             rows = copy.log.changes.get([ALL_KEYS]).values()
             self._flushed_us = max((one.timestamp for one in rows if one.seq > since), default=0)
 
-    def read_some(self, keys: Collection[bytes] = ()) -> bool:
-        """Return whether it has reached the end of the log, and has loaded the histories of these keys."""
+    def read_some(self, keys: Mapping[bytes, str]) -> bool:
+        """Return whether it has reached the end of the log, and has loaded the histories that these keys need."""
         log = self._copy.log
         if self.scan.seq + 1 < log.first:  # the table of changed keys has taken the place of those entries
             self._first, self.is_complete = log.first, False
@@ -194,9 +203,29 @@ class Merge:
                 kept = {key: one for key, one in self._loaded.items() if key in keys or one.notes > LOADED_AT_ONCE}
                 self._loaded, self._loaded_bytes = kept, 0
         left = LOADED_AT_ONCE if self.scan.seq >= log.last else 0
-        for key in keys:
-            left -= self._load(key, left) if left else 0
+        for key, name in keys.items():
+            left -= self._load(key, left) if left and self._needs_history(key, name) else 0
         return left > 0
+
+    def _needs_history(self, key: bytes, name: str) -> bool:
+        return not name or self._accumulated.get(key) != name or key in self._loaded
+
+    def _note_accumulated(self, key: bytes, name: str) -> None:
+        if key in self._accumulated:
+            self._accumulated[key] = name if self._accumulated[key] == name else ""
+        elif self._accumulated_room_bytes > 0:  # it never rises, so a key is either added with its first note or never
+            self._accumulated[key] = name
+            self._accumulated_room_bytes -= KEY_BYTES + len(key)
+
+    def _add_note(self, history: KeyHistory, timestamp: int, write: Write, is_merged: bool) -> None:
+        history.conflicts.note(timestamp, write, is_merged)
+        if not is_merged:  # the rules keep no merged write
+            self._loaded_bytes += NOTE_BYTES + len(write[COMMAND]) + len(write[EXPECTED])
+        if (rules := self._copy.datastore.flush_rules) and rules.replaces(write):
+            if is_merged:
+                history.merged_replaced_us = max(history.merged_replaced_us, timestamp)
+            else:
+                history.replaced_us = max(history.replaced_us, timestamp)
 
     def _read(self, entry: Entry) -> Iterator[Note]:
         absent = set(entry.absent)
@@ -226,8 +255,8 @@ class Merge:
                     note = pack((timestamp, write, is_merged, needs_value, expires))
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
                         history.notes, history.expires = history.notes + 1, history.expires or expires
-                        history.conflicts.note(timestamp, write, is_merged)
-                        self._loaded_bytes += NOTE_BYTES + len(note)
+                        self._add_note(history, timestamp, write, is_merged)
+                    self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))
                     yield key, NoteKind.WRITE, entry.seq, timestamp, note
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
@@ -267,9 +296,9 @@ class Merge:
             timestamp, write, is_merged, existed, expires = unpack(note)
             if history is None:
                 history = self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
+                self._loaded_bytes += NOTE_BYTES + KEY_BYTES + len(key)
             history.expires |= expires
-            history.conflicts.note(timestamp, write, is_merged)
-            self._loaded_bytes += NOTE_BYTES + len(note)
+            self._add_note(history, timestamp, write, is_merged)
         if history is not None:
             history.notes, history.loaded_until = history.notes + len(page), after if len(page) == most else None
         return len(page)
@@ -306,6 +335,10 @@ class Merge:
         """Return the merge rules for a write. A SET NX goes underneath the leader's increments. That is wrong if those
         had built on an older value."""
         key = write[KEYS][0]
+        if not self._needs_history(key, self._copy.datastore.accumulates(write)):
+            if key not in present:
+                self._is_unshared.setdefault(key, True)
+            return self._copy.datastore.conflicts()
         if (history := self._history_of(key)) and history.existed:
             if write[KIND] == OVERWRITE:
                 self._is_unshared[key] = False
@@ -358,6 +391,7 @@ class Merge:
             deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
             when = operation[TIMESTAMP]
             merged = self._rules_for(write, present).merge(when, write, deadline, now_ms) if keys else []
+            merged = merged and self._beside_dropped(keys[0], when, merged)
             if merged is None or (merged and write[KIND] != OVERWRITE and keys[0] in self._expired):
                 wanted += keys
                 self.set_aside += [write] if self.cost_of([write]) > REPEATED_MOST else []
@@ -375,7 +409,7 @@ class Merge:
             return not any(map(self._overwrites_left.get, write[KEYS]))
         if (key := write[KEYS][0]) in self._overwrites_left:
             self._overwrites_left[key] -= 1
-        if self._overwrites_left.get(key) or self._is_outdated(write, timestamp):
+        if self._overwrites_left.get(key) or self._is_outdated(write, timestamp, is_entry=True):
             return False
         if self._room < 0 and key in self._overwrites_left and not self._conflicts_of(key).merge_value(timestamp):
             self.set_aside.append(write)
@@ -404,14 +438,37 @@ class Merge:
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]
 
-    def _is_outdated(self, write: Write, timestamp: int) -> bool:
+    def _dropped_row(self, key: bytes) -> Change:
+        """Return what the table of changed keys knows of a cache's writes that the log no longer has."""
+        row = None if self.is_complete or self._outlives_flush(key) else self._copy.log.changes.get([key]).get(key)
+        return row if row and row.seq > self._since else Change(0, 0)
+
+    def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
+        if (rules := self._copy.datastore.flush_rules) is None or not (row := self._dropped_row(key)).seq:
+            return merged
+        if row.replaced_after(self._since) > timestamp:
+            return []
+        if row.seq >= self._first and not self._since < row.replaced_seq < self._first:
+            return merged
+        return rules.beside_unknown(merged, row.seq < self._first and row.timestamp > timestamp)
+
+    def keeps_replaced(self, key: bytes, theirs_us: int, *, takes: bool) -> bool:
+        """Return whether the losing side has replaced the value on which a cache's winning value builds."""
+        history = self._history_of(key) or KeyHistory(self._copy.datastore.conflicts(), False)
+        ours_us = max(history.replaced_us, self._dropped_row(key).replaced_after(self._since), self._flushed_us)
+        is_replaced = ours_us > theirs_us if takes else theirs_us > max(ours_us, history.merged_replaced_us)
+        return is_replaced and bool(self._since) and not self._outlives_flush(key)
+
+    def _is_outdated(self, write: Write, timestamp: int, *, is_entry: bool = False) -> bool:
         """Return whether the leader's side may have written the key later, in an entry that its log does not have. A
         write without a majority gives way if that is not known."""
         if self.is_complete:
             return False
         log, key = self._copy.log, write[KEYS][0]
         keys = (key,) if self._outlives_flush(key) else rows_about(key, write[DATABASE])
-        changes = log.changes.get(keys).values()  # first, because damage to the table shortens its span
+        changes = log.changes.get(keys)  # first, because damage to the table shortens its span
+        if is_entry and self._copy.datastore.flush_rules and not self._outlives_flush(key):
+            changes.pop(key, None)  # see _beside_dropped
         if log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
             return True
-        return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes)
+        return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes.values())

@@ -11,7 +11,7 @@ that the overwrite's coordinator had seen does not. A write that replaces the ke
 
 import logging
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import Final, NamedTuple
@@ -144,6 +144,14 @@ class MissedWrites:
                 set_aside(undecided, env)
             return set(keys)
         return losing
+
+    def deletions(self, dropped: Collection[bytes], acknowledged: Acknowledgement) -> list[Write]:
+        """Return what takes the place of a cache's dropped overwrites. A later change must not keep the old value."""
+        rules, likely_us = self._copy.datastore.flush_rules, acknowledged.likely_us
+        if rules is None or self.is_complete(acknowledged):
+            return []
+        rows = [(key, row) for key, row in self._copy.log.changes.get(dropped).items() if row.seq > acknowledged.since]
+        return [rules.deletion(key) for key, row in sorted(rows) if row.replaced_us <= likely_us < row.exact_us]
 
 
 class LaterWrites:

@@ -57,7 +57,7 @@ class LaterKeys:
         if self._cursor is not None:
             rows = log.changes.page(self._cursor, ROWS_AT_ONCE)
             self._cursor = max(rows) + b"\0" if len(rows) == ROWS_AT_ONCE else None
-            later = (key for key, row in rows.items() if row.seq > self._fork and row.timestamp >= self.timestamp)
+            later = (key for key, row in rows.items() if row.replaced_after(self._fork) >= self.timestamp)
             self._keys.update(key for key in later if not key.startswith(RESERVED))
         return self._cursor is None and scan.seq >= log.last
 

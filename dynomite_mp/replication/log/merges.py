@@ -1,12 +1,12 @@
 """The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Executor, Job
+from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
-from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.origins import Slot, slot
@@ -21,6 +21,16 @@ READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much a
 IDLE_ROUNDS: Final = 30
 SMALL_STEP: Final = 16  # entries or keys; reading so few delays no heartbeat
 MERGES_KEPT: Final = 8  # each has an open file, and each page of prior keys is a merge of its own
+
+
+class Values(NamedTuple):
+    """The payload of a VALUES request, behind its source."""
+
+    writes: Sequence[Write]
+    timestamps: Mapping[bytes, int]
+    if_absent: bool = False
+    replaced: Mapping[bytes, int] = {}
+    """Of a cache whose log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
 
 
 @dataclass(slots=True)
@@ -71,7 +81,7 @@ class Merges:
 
     def read_some(self, request: Request) -> bool:
         """Read a few more of the entries that the request is compared with. Return whether none is left."""
-        source, keys = self._source_of(request), _keys_of(request)
+        source, keys = self._source_of(request), _keys_of(request, self._copy.datastore)
         unread = self._copy.log.last - source.merge.scan.seq
         if max(unread, len(keys)) > SMALL_STEP:  # a successor would have to read everything again
             self._env.announce_silence(LOADED_AT_ONCE / COMMANDS_PER_MS)
@@ -111,18 +121,7 @@ class Merges:
         merge = self._source_of(request).merge
         wanted = batch.wanted[number] = []
         if request.kind == VALUES:
-            writes, timestamps, *if_absent = payload
-            if any(if_absent):
-                timestamps = dict.fromkeys((yield from self._copy.datastore.missing(list(timestamps))), 0)
-            yield from merge.look_up(timestamps)
-            self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
-            rules = self._copy.datastore.flush_rules if self._env.remote else None
-            evicted = set((yield from self._copy.datastore.missing(list(timestamps))) if rules else ())
-            for key, timestamp in timestamps.items():
-                if own := merge.winning([write for write in writes if write[KEYS][0] == key], {key: timestamp}):
-                    batch.add(self._executor.prepare_writes(own), origin, number, timestamp, None, source)
-                elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write
-                    batch.add(self._executor.prepare_writes([rules.miss(key)]), origin, number, timestamp, None, source)
+            yield from self._add_values(batch, origin, request, Values(*payload))
         else:
             operations, present = payload
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
@@ -148,6 +147,23 @@ class Merges:
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
+    def _add_values(self, batch: Batch, origin: int, request: Request, values: Values) -> Job[None]:
+        datastore, merge, timestamps = self._copy.datastore, self._source_of(request).merge, values.timestamps
+        if values.if_absent:
+            timestamps = dict.fromkeys((yield from datastore.missing(list(timestamps))), 0)
+        yield from merge.look_up(timestamps)
+        self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
+        rules, source = datastore.flush_rules, request.payload[MERGE_SOURCE]
+        evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
+        for key, timestamp in timestamps.items():
+            own = merge.winning([write for write in values.writes if write[KEYS][0] == key], {key: timestamp})
+            if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
+                own = [rules.miss(key)]
+            elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write
+                own = own or [rules.miss(key)]
+            if own:
+                batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, None, source)
+
     def _add_flush(self, batch: Batch, request: Request, operation: Operation) -> None:
         source, (origin, number, _, reply, _, _) = self._source_of(request), operation
         assert source.flush is not None and not batch.works
@@ -162,7 +178,13 @@ class Merges:
         batch.has_commands = True
 
 
-def _keys_of(request: Request) -> dict[bytes, None]:
+def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:
+    """Return the keys of a request, each with the name from Datastore.accumulates if all its writes have the same."""
     if request.kind == VALUES:
-        return dict.fromkeys(request.payload[VALUES_TIMESTAMPS])
-    return {key: None for one in request.payload[MERGE_OPERATIONS] for write in one[WRITES] for key in write[KEYS]}
+        return dict.fromkeys(request.payload[VALUES_TIMESTAMPS], "")
+    found: dict[bytes, str] = {}
+    for write in (write for one in request.payload[MERGE_OPERATIONS] for write in one[WRITES]):
+        name = datastore.accumulates(write)
+        for key in write[KEYS]:
+            found[key] = name if found.get(key, name) == name else ""
+    return found

@@ -81,6 +81,13 @@ class Change(NamedTuple):
     """Its origin if it is a blind overwrite, whose timestamp is only an upper bound."""
     earlier_us: int = 0
     """For a blind overwrite: `exact_us` of the write before it."""
+    replaced_seq: int = 0
+    replaced_us: int = 0
+    """In a cache: the entry and the timestamp of the last write that has replaced the value."""
+
+    def replaced_after(self, seq: int) -> int:
+        """Return `replaced_us` if that write is behind the entry, and otherwise 0."""
+        return self.replaced_us if self.replaced_seq > seq else 0
 
     @property
     def exact_us(self) -> int:

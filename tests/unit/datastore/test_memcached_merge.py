@@ -143,3 +143,19 @@ def test_an_increment_copies_no_item_without_the_expiry_time_of_a_missed_touch()
     rules = ItemConflicts()
     rules.note(ADDED, missed_touch(b"%d" % (ADDED_S + 3), b"k"), False)
     assert rules.merge(EARLIER, write(MODIFY, item(0), INCREMENT), 0, 0) == [write(MODIFY, INCREMENT, NO_COPY)]
+
+
+def test_an_earlier_item_gets_the_changes_from_before_an_eviction():
+    rules = ItemConflicts()
+    rules.note(EARLIER + 1, write(MODIFY, item(0), INCREMENT), False)
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    assert [one[COMMAND] for one in rules.merge(EARLIER, write(OVERWRITE, item(0)), 0, 0)] == [item(0), INCREMENT]
+
+
+def test_an_added_counter_that_expires_before_a_later_add_counts_only_if_it_is_renewed():
+    rules = ItemConflicts()
+    rules.note(ADDED, write(CREATE, item(0)), False)
+    for start in (EARLIER, EARLIER + 2):
+        assert rules.merge(start, write(CREATE, item(ADDED_S - 1)), 0, 0) == []
+        assert rules.merge(start + 1, write(MODIFY, item(ADDED_S - 1), INCREMENT), 0, 0) == []
+    assert [one[COMMAND] for one in rules.merge(EARLIER + 4, touch(ADDED_S + 900), 0, 0)] == [INCREMENT]

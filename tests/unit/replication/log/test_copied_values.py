@@ -61,7 +61,8 @@ def test_a_value_that_is_missing_a_skipped_write_replaces_nothing_and_only_the_a
 
     def verdict(asked, *absent):
         marks = {b"k": Marks({own: Mark(1, 1)})}
-        note_marks(Entry(1, 9, 0, [(0, 0, 0, None, [wanted(b"k", (asked, True, WHOLE), Lifetime())], 0)]), 9, marks)
+        entry = Entry(1, 9, 0, [(0, 0, 0, None, [wanted(b"k", (asked, True, WHOLE), Lifetime())], 0)])
+        note_marks(entry, 9, marks, lambda _: False)
         found = judge(page, Marks.unpacked(marks[b"k"].packed), Marks(), KeyWindow(), own, absent)
         return found.takes, found.sends
 

@@ -10,7 +10,7 @@ def test_a_leader_announces_its_silence_before_it_packs_the_kept_keys():
     env, copy = Mock(), Mock()
     copy.log.configure_mock(first=10, last=9)
     copy.log.pages.return_value = []
-    copy.log.changes.page.return_value = {b"%d" % timestamp: Change(5, timestamp) for timestamp in range(300)}
+    copy.log.changes.page.return_value = {b"%d" % n: Change(6, 900, replaced_seq=5, replaced_us=n) for n in range(300)}
     copy.datastore.flush_rules.flush_except.side_effect = lambda *_: env.note_many.assert_called_once_with(200)
     later = LaterKeys(env, copy, 100, fork=1)
     assert later.read_some()

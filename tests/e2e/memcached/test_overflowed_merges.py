@@ -1,0 +1,70 @@
+"""After a log overflow, a later change of an old value does not undo the other side's replacement of that value."""
+
+import shutil
+from contextlib import suppress
+from itertools import permutations, product
+
+import pytest
+
+from tests.e2e.memcached.test_merged_flushes import TWO, overflow
+from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
+from tests.kit.load.memcache_client import Text
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.memcached_commands import store_of
+
+pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
+STORES = b"ms %b 2 k\r\n70", b"replace %b 0 0 2\r\n70"
+REMOVALS = b"delete %b", b"md %b I"
+CHANGES = {b"touch %b 900": b"70", b"incr %b 1": b"71", b"append %b 0 0 1\r\n0": b"700"}
+CASES = [  # one side's write, the other side's later write, and the values that may remain
+    *((store, change, {value, None}) for store in STORES for change, value in CHANGES.items()),
+    *((b"delete %b", change, {None}) for change in CHANGES),
+    *((b"md %b I", change, {None}) for change in CHANGES if b"append" not in change),  # an append ends a stale mark
+    *((first, store, {b"70"}) for first in (*CHANGES, *REMOVALS) for store in STORES),
+    (b"touch %b 800", b"touch %b 900", {b"10"}),
+    (b"mg %b", b"incr %b 1", {b"11"}),
+]
+
+
+def wrong_items(cluster, cases):
+    wrong = []
+    for node in cluster.nodes:
+        with store_of(node) as datastore:
+            for key, (side, case) in cases.items():
+                head, value, *_ = datastore.call(b"mg %b v" % key).split(b"\r\n")
+                if (None if head == b"EN" or b" X" in head else value) not in case[-1]:
+                    wrong.append((node.host, side, case, value))
+    return wrong
+
+
+@pytest.mark.parametrize(
+    ("layout", "overflowing"),
+    [(LAYOUTS["1x3"], 0), (LAYOUTS["1x3"], 1), (TWO, 0)],
+    ids=["minority", "majority", "datacenter"],
+)
+def test_no_replaced_value_returns(layout, overflowing):
+    cases = {b"k%d" % at: case for at, case in enumerate(product((0, 1), CASES))}
+    with running_cluster(layout, data_store="memcache", peer_silence_ms=2000, hint_log_bytes_max=1 << 20) as cluster:
+        cluster.wait_leading()
+        nodes = cluster.nodes
+        links = [pair for pair in permutations(nodes, 2) if nodes[0] in pair]
+        with Text(nodes[0].host) as first, Text(nodes[1].host) as second:
+            clients = first, second
+            for key in cases:
+                first.call(b"ms %b 2 k\r\n10" % key)
+            wait_for(lambda: not wrong_items(cluster, dict.fromkeys(cases, (0, [{b"10"}]))), 30, "the items")
+            for node, peer in links:
+                rest(node, f"/peer/down/{peer.host}")
+            wait_for(lambda: roles(nodes[0]) == ["leader" if layout is TWO else "isolated"], 30, "the partition")
+            wait_for(lambda: any("leader" in roles(node) for node in nodes[1:]), 30, "the other leader")
+            for step, (key, (side, case)) in product((0, 1), cases.items()):
+                assert b"ERROR" not in clients[side ^ step].call(case[step] % key)
+            for node in nodes[1:] if overflowing else nodes[:1]:
+                overflow(node, clients[overflowing])
+        for node, peer in links:
+            rest(node, f"/peer/up/{peer.host}")
+        cluster.wait_leading()
+        cluster.wait_quiet()
+        with suppress(AssertionError):  # the items say more
+            wait_for(lambda: not wrong_items(cluster, cases), 20)
+        assert not (wrong := wrong_items(cluster, cases)), str(wrong)
