@@ -14,12 +14,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.memcache import command_lines
-from dynomite_mp.protocol.memcache.conditional_stores import MARK
+from dynomite_mp.protocol.memcache.conditional_stores import HEADER, MARK, REPLY_MAGIC
 from dynomite_mp.protocol.memcache.items import line_of
 from dynomite_mp.protocol.redis.requests import request
 
-HEADER: Final = struct.Struct(">BBHBBHI4sQ")
-REPLY_MAGIC: Final = 0x81
 NEVER_MADE: Final = 2**32 - 1  # as a counter's expiry: do not create a missing counter
 FIT_FOR_TEXT: Final = re.compile(rb"[^ \r\n\0]+")
 FLUSH_OFF: Final = b"CLIENT_ERROR flush_all not allowed"

@@ -16,6 +16,7 @@ from typing import Final
 from dynomite_mp.datastore.dialect import Dialect
 from dynomite_mp.errors import Fate
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.io.binary_link import BinaryLink
 from dynomite_mp.workers.io.path.datastore_conn import DatastoreConn
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import dialling
@@ -65,6 +66,7 @@ class DatastoreLink:
         self._timer: asyncio.TimerHandle | None = None
         self._is_closed = self._is_suspended = False
         self._awaited: list[str] = []
+        self.binary = BinaryLink(address, dialect)
         self.group = group
         self.index = index
         self.is_up = False
@@ -221,6 +223,7 @@ class DatastoreLink:
             self._ask_ready(conn)
 
     def on_lost(self, conn: DatastoreConn, error: int) -> None:
+        self.binary.close()
         was_up, self.is_up = self.is_up, False
         if was_up and self._loop.time() - self._up_since_s > STEADY_S:
             self._backoff_ms = 0  # the datastore may only have closed an idle connection

@@ -25,6 +25,12 @@ LIMITED_REPLIES: Final[Buffers] = ((socket.SO_RCVBUF, 256 << 10),)
 LIMITED_BOTH_WAYS: Final[Buffers] = ((socket.SO_RCVBUF, 128 << 10), (socket.SO_SNDBUF, 128 << 10))
 
 
+def detect_loss(sock: socket.socket) -> None:
+    """Let the kernel end a TCP connection whose other end no longer acknowledges."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
+
+
 async def dial(
     loop: asyncio.AbstractEventLoop, address: Address, bind_host: str = "", buffers: Buffers = ()
 ) -> socket.socket:
@@ -43,8 +49,7 @@ async def dial(
     try:
         if family != socket.AF_UNIX:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
+            detect_loss(sock)
             for option, size_bytes in buffers:
                 sock.setsockopt(socket.SOL_SOCKET, option, size_bytes)
             spare_pacing(sock, target[0])

@@ -1,6 +1,7 @@
 """A conditional store for which memcached has no room leaves the old item alone."""
 
 import contextlib
+import re
 import shutil
 import socket
 import struct
@@ -83,3 +84,45 @@ def test_full_racks_keep_an_item_through_a_refused_add_and_an_increment():
             assert text.call(b"incr %b 1" % (b"n" * 250)) == b"11\r\n"
             wait_for(lambda: all(b"\n11\r" in one.call(b"get " + b"n" * 250) for one in stores))
             assert all(value in one.call(b"get big") for one in stores)
+
+
+def outcomes_when_full(link, bare):
+    """Return the status of each store, the item afterwards, and the number of allocations."""
+
+    def run(opcode, key, value, id_offset=None):
+        cas_id = 0 if id_offset is None else store(link, GET, key, b"")[1] + id_offset
+        before = allocations()
+        status, new_id, _ = store(link, opcode, key, value, cas_id)
+        _, item_id, item = store(link, GET, key, b"")
+        assert status or new_id == item_id
+        return status, item, allocations() - before
+
+    def allocations():
+        return int(re.search(rb"cmd_set (\d+)", direct.call(b"stats"))[1])
+
+    with bare.connect() as direct:
+        keys, opcodes = (b"a b", b"k"), (REPLACE, APPEND, PREPEND, ADD)
+        found = [run(*one) for one in product(opcodes * 2, keys, [b"v"], (1, None, 0))]
+        next(at for at in count() if direct.set(b"%d" % at, bytes(50_000)) != b"STORED\r\n")
+        refused = [run(*one) for one in product(opcodes, keys, [bytes(50_000)], (None, 0))]
+    assert {one[:2] for one in refused} == {(NO_MEMORY, bytes(4) + b"v")}
+    return found
+
+
+@pytest.mark.parametrize("protocol", ["auto", "ascii"])
+def test_without_the_log_a_binary_store_allocates_once_as_in_memcached(protocol):
+    """Between two allocations, a write on another connection could take the room."""
+
+    def prepare(nodes):
+        stores.append(stack.enter_context(BareMemcached(nodes[0].host, "-M", "-m", "8", "-B", protocol)))
+        nodes[0].conf["servers"] = [stores[0].server]
+
+    with BareMemcached("", "-M", "-m", "8") as plain, plain.connect() as client:
+        expected = outcomes_when_full(client.sock, plain)
+    stores, compared = [], slice(3 if protocol == "auto" else 2)
+    with contextlib.ExitStack() as stack:
+        settings = {"data_store": "memcache", "io_workers": 2, "datastore_connections": 2}
+        cluster = stack.enter_context(running_cluster({"dc1": {"r0": "o"}}, prepare=prepare, **settings))
+        with socket.create_connection((cluster.nodes[0].host, CLIENT_PORT), 30) as link:
+            found = outcomes_when_full(link, stores[0])
+    assert [one[compared] for one in found] == [one[compared] for one in expected]

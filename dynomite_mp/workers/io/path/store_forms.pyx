@@ -189,14 +189,26 @@ cdef Slot* enqueue_conditional(DatastoreConn conn, Original original, bytes text
 
     def finish(last):
         first, conn.part_replies = conn.part_replies, []
-        return with_ids(store.reply(first, last))
+        return with_ids(first.pop() if store.has_trial else store.reply(first, last))
 
+    original.plan, original.has_writing_part = finish, True
+    if store.has_trial:
+        return enqueue_packet(conn, store)
     for part in store.first:
         enqueue_part(conn, part, len(part)).kind = SLOT_PART
-    if store.has_trial:
-        conn.shut_gate(lambda open_gate: open_gate(store.without_effect() if store.refusal(conn.part_replies) else b""))
-    original.plan, original.has_writing_part, part = finish, not store.has_trial, store.last
+    part = store.last
     return enqueue_part(conn, part, len(part))
+
+
+cdef Slot* enqueue_packet(DatastoreConn conn, store) except NULL:
+    """The request runs on the binary connection. A gate between two no-ops keeps its place among the other requests."""
+    def take_reply(reply):
+        conn.part_replies.append(reply)
+        conn.open_gate(b"")
+
+    enqueue_part(conn, b"mn\r\n", 4).kind = SLOT_PART
+    conn.shut_gate(lambda _: conn.owner.binary.send(store, take_reply, conn.close))
+    return enqueue_part(conn, b"mn\r\n", 4)
 
 
 cdef Slot* enqueue_part(DatastoreConn conn, const char* p, size_t n) except NULL:
