@@ -10,5 +10,5 @@ class Heartbeat:
     def send(self, line: bytes) -> None: ...
     def end_turn(self, line: bytes) -> None:
         """Send this line if the turn has sent any other."""
-    def run(self, line: bytes, server: int, writer: int, bench_pid: int, scripts_fd: int) -> None:
+    def run(self, line: bytes, server: int, writer: int, bench_pid: int, scripts_fd: int, script_cpu_us: int) -> None:
         """Send this line as the heartbeat, and never return. `server` and `writer` are the CPU clocks of threads."""

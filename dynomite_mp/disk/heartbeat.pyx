@@ -5,7 +5,8 @@ GIL, because one copy of a large value, or one call of an engine, can hold the G
 
 Invariant: a heartbeat shows that CPU time was spent outside a long script. So there is none for an endless script, a
 stopped process or a hung disk. Any other endless loop gets heartbeats for BEATS_MOST intervals.
-The store's work in a script's pauses counts too, until the script itself has used SCRIPT_CPU_US.
+The store's work in a script's pauses counts too, until the script itself has used `script_cpu_us`. The time
+that the helper Valkey spends on loading keys is the store's work, because the script would not need it in Redis.
 """
 
 cimport cython
@@ -30,8 +31,11 @@ cdef enum:
     BEAT_US = 100000
     BEATS_FROM = 3              # intervals; an idle turn is shorter
     BEATS_MOST = 600
-    SCRIPT_CPU_US = 3000000
     WORKING_SHARE = 10          # of one core, as a divisor; polling, and waiting for the GIL, use less
+
+cdef struct ScriptCounters:     # see workbench_module.c
+    uint64_t scripts
+    int64_t loading_ns
 
 
 cdef int64_t clock_us(clockid_t clock) noexcept nogil:
@@ -77,27 +81,30 @@ cdef class Heartbeat:
             if write(fds[at], line, size) != size:
                 shutdown(fds[at], SHUT_RDWR)
 
-    def run(self, bytes line, clockid_t server, clockid_t writer, pid_t bench_pid, int scripts_fd):
+    def run(self, bytes line, clockid_t server, clockid_t writer, pid_t bench_pid, int scripts_fd,
+            int64_t script_cpu_us):
         cdef const char* text = line
         cdef ssize_t size = len(line)
         cdef clockid_t bench
         cdef int64_t own_us = 0, bench_us = 0, now_us = 0, script_began_us = 0
         cdef int64_t own_before_us, bench_before_us, before_us, work_us
-        cdef uint64_t scripts = 0, scripts_before
+        cdef uint64_t scripts_before
+        cdef ScriptCounters counters = ScriptCounters(0, 0)
         cdef bint is_working
         if clock_getcpuclockid(bench_pid, &bench):
             raise OSError("the CPU time of the workbench cannot be read")
         with nogil:
             while True:
                 usleep(BEAT_US)
-                own_before_us, bench_before_us, before_us, scripts_before = own_us, bench_us, now_us, scripts
-                own_us, bench_us = clock_us(server) + clock_us(writer), clock_us(bench)
+                own_before_us, bench_before_us, before_us, scripts_before = own_us, bench_us, now_us, counters.scripts
+                if pread(scripts_fd, &counters, sizeof(counters), 0) <= 0:
+                    continue
+                own_us = clock_us(server) + clock_us(writer) + counters.loading_ns // 1000
+                bench_us = clock_us(bench) - counters.loading_ns // 1000
                 now_us, work_us = clock_us(CLOCK_MONOTONIC), own_us - own_before_us
-                if pread(scripts_fd, &scripts, sizeof(scripts), 0) <= 0:
-                    work_us = 0
-                elif not (scripts & 1 and scripts == scripts_before):
+                if not (counters.scripts & 1 and counters.scripts == scripts_before):
                     script_began_us, work_us = bench_us, work_us + bench_us - bench_before_us
-                elif bench_us - script_began_us > SCRIPT_CPU_US:
+                elif bench_us - script_began_us > script_cpu_us:
                     work_us = 0
                 is_working = WORKING_SHARE * work_us > now_us - before_us
                 PyThread_acquire_lock(self.lock, WAIT_LOCK)

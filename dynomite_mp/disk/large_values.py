@@ -1,7 +1,7 @@
 """Tells the node while the store loads, dumps or writes back large values, during which it answers no request.
 
 A connection asks for that with CLIENT CAPA. It then gets the size of the values before each such step, and a zero at
-the end of the turn. workers/io/log/disk_notices.py is the other end.
+the end of the turn. workers/links/disk_notices.py is the other end.
 
 Many small steps can take as long as a large one. So a long turn also reports that its steps go on.
 
@@ -22,6 +22,7 @@ from dynomite_mp.disk.workbench import Workbench
 END: Final = notice(0)
 LARGE_BYTES: Final = 1 << 20
 PROGRESS_S, PROGRESS_BYTES = 0.2, 200_000  # the node allows that time for that size
+SCRIPT_CPU_US: Final = 3_000_000  # a script that has used more counts as endless
 
 
 class LargeValues:
@@ -34,7 +35,7 @@ class LargeValues:
     def start_heartbeat(self, writer_thread: int) -> None:
         """Call this in the server's thread."""
         clocks = map(time.pthread_getcpuclockid, (threading.get_ident(), writer_thread))
-        arguments = notice(PROGRESS_BYTES), *clocks, self._bench.pid, self._bench.scripts_fd
+        arguments = notice(PROGRESS_BYTES), *clocks, self._bench.pid, self._bench.scripts_fd, SCRIPT_CPU_US
         threading.Thread(target=self._heartbeat.run, args=arguments, daemon=True).start()
 
     def listen(self, session: Session) -> None:

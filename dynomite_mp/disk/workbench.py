@@ -124,8 +124,8 @@ class Workbench:
         self._path = f"{directory}.sock"
         self._log_fd, self._log_at = os.memfd_create("workbench log"), 0
         self.scripts_fd = os.memfd_create("workbench scripts")
-        """Holds a 64-bit counter that grows when a script begins or ends. It is odd while one runs."""
-        os.ftruncate(self.scripts_fd, 8)
+        """Holds the `counters` of workbench_module.c."""
+        os.ftruncate(self.scripts_fd, 16)
         markers = secrets.token_hex(8), secrets.token_hex(8)  # random, so that no value contains them
         self._markers = [request("PING", marker) for marker in markers]
         own_end, module_end = socket.socketpair()

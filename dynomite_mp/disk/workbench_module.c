@@ -82,7 +82,10 @@ enum { DATABASES = 16 }; /* as in layout.py */
 enum { IN_MULTI = 1 << 1, REDIS_7_2 = 0x070200 };
 enum { WRITE_EVENTS = 0x5fc }; /* generic, string, list, set, hash, sorted set, expired and stream */
 
-static volatile uint64_t *script_counter; /* shared with heartbeat.pyx; odd while a script runs */
+static volatile struct {
+    uint64_t scripts;   /* odd while a script runs */
+    int64_t loading_ns; /* CPU time of the pauses that have loaded keys */
+} *counters;            /* shared with heartbeat.pyx */
 static char *marker_before, *marker_after;
 static FILE *from_store, *to_store;
 static Context *own_context;
@@ -257,12 +260,21 @@ static int on_write(Context *context, int type, const char *event, String *key) 
     return OK;
 }
 
+static int64_t cpu_ns(void) {
+    struct timespec used;
+    require(clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used) == 0);
+    return used.tv_sec * INT64_C(1000000000) + used.tv_nsec;
+}
+
+/* A call that the store answers loads no key, so a loop can repeat its pause forever. That time is the script's own. */
 static void ask_store(String **keys, int key_count, String **words, int count) {
+    int64_t began_ns = cpu_ns();
     fprintf(to_store, "*%d\r\n:%d\r\n:%d\r\n", 2 + key_count + count, script.database, key_count);
     write_strings(keys, key_count);
     write_strings(words, count);
     drop_reply();
     serve_until_resumed();
+    if (key_count && !script.reply) counters->loading_ns += cpu_ns() - began_ns;
 }
 
 /* The store has loaded those declared keys that it wants loaded. */
@@ -311,7 +323,7 @@ static void filter(Filtered *command) {
 
 /* DYNOMITE.BEGIN ALL|NEW key...: the next command is a script, and the store has loaded these keys. */
 static int begin_command(Context *context, String **words, int count) {
-    *script_counter = (*script_counter + 1) | 1;
+    counters->scripts = (counters->scripts + 1) | 1;
     /* Redis 7.0 reads the clock again when a script begins. So the clock stops until the script's first call. */
     if (GetServerVersion() < REDIS_7_2 && GetContextFlags(context) & IN_MULTI) fixed_ms = transaction_ms;
     use_database(GetSelectedDb(context));
@@ -322,7 +334,7 @@ static int begin_command(Context *context, String **words, int count) {
 
 /* DYNOMITE.END: the script has returned. */
 static int end_command(Context *context, String **words, int count) {
-    *script_counter += *script_counter & 1;
+    counters->scripts += counters->scripts & 1;
     fixed_ms = 0;
     mark(0);
     if (script.loaded_keys) FreeDict(NULL, script.loaded_keys);
@@ -417,10 +429,10 @@ int RedisModule_OnLoad(Context *context, String **arguments, int count) {
     API(RESOLVE)
     SetModuleAttribs(context, "dynomite", 1, 1);
     if (count < 4 || StringToLongLong(arguments[1], &fd) != OK) return FAILED;
-    script_counter = mmap(NULL, sizeof *script_counter, PROT_READ | PROT_WRITE, MAP_SHARED, (int)fd, 0);
+    counters = mmap(NULL, sizeof *counters, PROT_READ | PROT_WRITE, MAP_SHARED, (int)fd, 0);
     marker_before = strdup(StringPtrLen(arguments[2], NULL));
     marker_after = strdup(StringPtrLen(arguments[3], NULL));
-    if (script_counter == MAP_FAILED || !marker_before || !marker_after) return FAILED;
+    if (counters == MAP_FAILED || !marker_before || !marker_after) return FAILED;
     if (StringToLongLong(arguments[0], &fd) != OK) return FAILED;
     from_store = fdopen((int)fd, "r");
     to_store = fdopen(dup((int)fd), "w");

@@ -56,6 +56,21 @@ def test_a_script_in_a_loop_has_none(tmp_path, script):
     assert len(notices) <= 2  # its end may count
 
 
+COSTLY_PAUSES = """
+from dynomite_mp.disk import large_values, script_calls
+large_values.SCRIPT_CPU_US = 100_000
+call, request = script_calls.ScriptCalls.__call__, script_calls.request
+work = [request("SET", "a", "a" * 1000), request("LCS", "a", "a", "LEN")]
+script_calls.ScriptCalls.__call__ = lambda self, *rest: self._loans._bench.must(work) and call(self, *rest)
+"""
+
+
+def test_loading_keys_uses_none_of_a_scripts_cpu_time(tmp_path):
+    store = DiskStore("lmdb", tmp_path)
+    store.preamble = COSTLY_PAUSES
+    assert len(notices_during(store, lambda client: client.call("EVAL", PAUSING, 0))) > 2
+
+
 def test_a_stopped_workbench_has_none(tmp_path):
     def ask(client):
         (workbench,) = psutil.Process(store.child.process.pid).children()
