@@ -77,6 +77,17 @@ class DatastoreLoading(DatastoreUnreachable):
     """The datastore is loading its data. It will answer afterwards, however long that takes."""
 
 
+def in_steps(steps: Generator[None, None, T]) -> Question[T]:
+    """Run a long computation with an empty exchange after each step, during which other tasks can run."""
+    try:
+        while True:
+            next(steps)
+            yield Requests((), 0)
+    except StopIteration as end:
+        found: T = end.value
+        return found
+
+
 async def answer(question: Question[T], exchange: Exchange) -> T:
     """Run the question to completion through `exchange`, and return its result."""
     try:

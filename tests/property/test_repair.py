@@ -1,12 +1,11 @@
 """Comparison of replicas against a model that looks at every key."""
 
-
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dynomite_mp.membership.continuum import Continuum
 from dynomite_mp.membership.token import hash_key
-from dynomite_mp.protocol.redis.value_digest import value_digest
+from dynomite_mp.protocol.redis.value_digest import value_digest as digest_steps
 from dynomite_mp.replication.repair.comparison import (
     ABSENT,
     LEVELS,
@@ -145,3 +144,32 @@ def test_replicas_that_have_missed_writes_have_no_vote_unless_all_have() -> None
     states = {"a": KeyState(), "b": KeyState(), "c": KeyState(1)}
     assert judge(states, {"a", "b"}) == judge(states, {"a", "b", "c"}) == ("a", "b")
     assert judge(states, {"b", "c"}) == ("c",)
+
+
+def digest_and_steps(kind, value):
+    steps, count = digest_steps(kind, value[:]), 0
+    while True:
+        count += 1
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value, count
+
+
+def value_digest(kind, value):
+    return digest_and_steps(kind, value)[0]
+
+
+def test_a_large_value_gets_the_digest_of_earlier_releases_in_many_steps():
+    words = [b"%d" % (at * 7919 % 30_000) for at in range(30_000)]
+    repeated = words + words[:10]  # as a scan may return them
+    for kind, value, digest in (
+        (b"hash", repeated, 8483283699567194283),
+        (b"set", repeated, 714117647897873917),
+        (b"zset", words, 896919171322478864),
+        (b"list", words, 7908202676522213483),
+        (b"stream", [[word, [b"f", b""]] for word in words], 11070681330298362401),
+        (b"string", b"".join(words) * 50, 15995382083889537354),
+    ):
+        found, steps = digest_and_steps(kind, value)
+        assert found == digest and steps > 10

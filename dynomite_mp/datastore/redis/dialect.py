@@ -12,6 +12,7 @@ commands is left out, because it is being written and will be checked again.
 
 import re
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import Any, Final
 
 import hiredis
@@ -25,6 +26,7 @@ from dynomite_mp.datastore.question import (
     Refused,
     Requests,
     Value,
+    in_steps,
 )
 from dynomite_mp.datastore.redis.asking import (
     Asked,
@@ -49,7 +51,7 @@ from dynomite_mp.protocol.redis.refusals import fate
 from dynomite_mp.protocol.redis.replies import Error, encode_reply
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.script_guard import RANDOM_TRIES
-from dynomite_mp.protocol.redis.value_digest import value_digest
+from dynomite_mp.protocol.redis.value_digest import sorted_rows, value_digest
 
 OLDEST: Final = (6, 2)
 """The first version whose SET accepts an absolute expiry."""
@@ -263,11 +265,11 @@ class Redis:
         values = yield from _values([(key, kind) for key, kind, _ in there])
         held = [(key, kind, value) for (key, kind, _), value in zip(there, values, strict=True)]
         beside = yield from _beside(held, with_lag)
-        return {
-            key: Held(value_digest(kind, value, beside.get(key, ())), expires_ms)
-            for (key, kind, expires_ms), value in zip(there, values, strict=True)
-            if value is not None
-        }
+        states = {}
+        for (key, kind, expires_ms), value in zip(there, values, strict=True):
+            if value is not None:
+                states[key] = Held((yield from in_steps(value_digest(kind, value, beside.get(key)))), expires_ms)
+        return states
 
     def value(self, key: bytes) -> Question[Value | None]:
         expires_ms, content = yield from ask_all([(b"PEXPIRETIME", key), (b"DUMP", key)])
@@ -374,19 +376,15 @@ def _windows(size: int, command: bytes, key: bytes, *options: bytes) -> Question
 
 
 def _set(key: bytes, _size: int) -> Question[list[bytes] | None]:
-    found = yield from _scanned(b"SSCAN", key)
-    return None if found is None else list(dict.fromkeys(found))
+    return (yield from _scanned(b"SSCAN", key))
 
 
 def _hash(key: bytes, _size: int) -> Question[list[bytes] | None]:
-    found = yield from _scanned(b"HSCAN", key)
-    if found is None:
-        return None
-    fields = dict(zip(found[::2], found[1::2], strict=True))
-    return [part for pair in fields.items() for part in pair]
+    return (yield from _scanned(b"HSCAN", key))
 
 
 def _scanned(command: bytes, key: bytes) -> Question[list[bytes] | None]:
+    """An element may come twice."""
     found: list[bytes] = []
     cursor = b"0"
     while True:
@@ -425,19 +423,19 @@ IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {
 # ---- what reading a value whole does not show
 
 
-def _beside(held: Sequence[tuple[bytes, bytes, Any]], with_lag: bool = False) -> Question[dict[bytes, Sequence[bytes]]]:
+def _beside(held: Sequence[tuple[bytes, bytes, Any]], with_lag: bool = False) -> Question[dict[bytes, list[bytes]]]:
     """Read the groups and counters of streams, and the field expiries of hashes. `held` has (key, type, value)."""
     streams = [key for key, kind, value in held if kind == b"stream" and value is not None]
-    hashes = {key: value[::2] for key, kind, value in held if kind == b"hash" and value}
+    hashes = {key: value for key, kind, value in held if kind == b"hash" and value}
     told = yield from ask_all([(b"XINFO", part, key) for key in streams for part in (b"GROUPS", b"STREAM")])
-    found: dict[bytes, Sequence[bytes]] = {
+    found: dict[bytes, list[bytes]] = {
         key: [part for group in sorted(_group(row, with_lag) for row in rows) for part in group] + _counters(stream)
         for key, rows, stream in zip(streams, told[::2], told[1::2], strict=True)
         if isinstance(rows, list)
     }
     if hashes and (yield from _fields_expire()):
-        for key, fields in hashes.items():
-            found[key] = yield from _field_expiries(key, sorted(fields))
+        for key, value in hashes.items():
+            found[key] = yield from _field_expiries(key, value[::2])
     return found
 
 
@@ -461,11 +459,11 @@ def _fields_expire() -> Question[bool]:
     return bool(re.search(rb"(subexpiry|keys_with_volatile_items)=[1-9]", (yield from ask_one("INFO", "keyspace"))))
 
 
-def _field_expiries(key: bytes, fields: Sequence[bytes]) -> Question[Sequence[bytes]]:
-    """Return the fields that expire, each followed by its expiry."""
+def _field_expiries(key: bytes, fields: list[bytes]) -> Question[list[bytes]]:
+    """Return the fields that expire, in order, each followed by its expiry."""
     found: list[bytes] = []
-    for start in range(0, len(fields), CHUNK):
-        part = fields[start : start + CHUNK]
+    rows = yield from in_steps(sorted_rows(fields, 1))
+    while part := [field for (field,) in islice(rows, CHUNK)]:
         (expiries,) = yield from ask_all([(b"HPEXPIRETIME", key, b"FIELDS", len(part), *part)])
         if isinstance(expiries, list):
             pairs = zip(part, expiries, strict=True)

@@ -22,6 +22,16 @@ REPLIES_PER_S: Final = 100  # lowest rate allowed for in the timeout of a large 
 
 T = TypeVar("T")
 
+_timeouts: set[asyncio.Timeout] = set()  # of this process's exchanges in flight
+
+
+def extend_timeouts() -> None:
+    """Call this when the datastore reports that it is working. That time does not count against an exchange."""
+    until_s = asyncio.get_running_loop().time() + ANSWER_S
+    for timeout in _timeouts:
+        if not timeout.expired():
+            timeout.reschedule(max(timeout.when() or 0, until_s))
+
 
 class StoreClient:
     """One connection to the datastore. Tasks that share it take turns, one exchange each."""
@@ -48,16 +58,20 @@ class StoreClient:
         if self._address is None:
             raise DatastoreUnreachable("no datastore is known")
         ACCESS.check()
-        if asked.pause_s:
+        if asked.pause_s or not asked.replies:
             await asyncio.sleep(asked.pause_s)
+        timeout = asyncio.timeout(ANSWER_S + asked.patience_s + asked.replies / REPLIES_PER_S)
         try:
-            async with asyncio.timeout(ANSWER_S + asked.patience_s + asked.replies / REPLIES_PER_S):
+            async with timeout:
+                _timeouts.add(timeout)
                 if self._streams is None:
                     self._streams = await open_store(self._address, self.dialect)
                 return await self._replies(asked, *self._streams)
         except (OSError, TimeoutError, EOFError) as problem:
             why = str(problem) or "no reply in time"
             raise DatastoreUnreachable(f"datastore at {self._address.address}: {why}") from None
+        finally:
+            _timeouts.discard(timeout)
 
     async def _replies(self, asked: Requests, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> list[Any]:
         writer.write(b"".join(asked.payloads))

@@ -30,6 +30,7 @@ from dynomite_mp.replication.log.shards import shard_counts
 from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.calls.peer_calls import CallWays, PeerCalls
 from dynomite_mp.workers.cluster_view import ClusterViews, token_of
+from dynomite_mp.workers.links import disk_notices
 from dynomite_mp.workers.links.peer_cipher import secured_by
 from dynomite_mp.workers.links.peer_link import PEER_SETTING
 from dynomite_mp.workers.links.store_stream import ACCESS
@@ -38,7 +39,7 @@ from dynomite_mp.workers.replication.file_sync import FileSync, file_sync_of
 from dynomite_mp.workers.replication.peer_poll import PeerPoll
 from dynomite_mp.workers.replication.repair.repairs import Repairs
 from dynomite_mp.workers.replication.report_relay import ReportRelay
-from dynomite_mp.workers.replication.store_client import StoreClient
+from dynomite_mp.workers.replication.store_client import StoreClient, extend_timeouts
 
 log = logging.getLogger("dynomite_mp.replication")
 
@@ -66,7 +67,7 @@ class ReplicationWorker(Worker):
         )
         self._node_slab = Slab.open(context.slab_name) if context.config.datastore is not None else None
         self.calls = PeerCalls(self._loop, context.port.slab, self._ways)
-        self._syncs: list[asyncio.Task[None]] = []
+        self._tasks: list[asyncio.Task[None]] = []
         self._file_sync = file_sync_of(context)
         self._log_sync = FileSync(context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
         self._views = ClusterViews(config, context.data_dir)
@@ -136,9 +137,12 @@ class ReplicationWorker(Worker):
         self._swap(self._topology)
         if stored_phase.read(self.context.data_dir).fans_out:
             self._begin_fanout()
-        self._syncs.append(self._loop.create_task(self._log_sync.run()))
+        self._tasks.append(self._loop.create_task(self._log_sync.run()))
         if self._file_sync is not None:
-            self._syncs.append(self._loop.create_task(self._file_sync.run()))
+            self._tasks.append(self._loop.create_task(self._file_sync.run()))
+        if self.config.is_on_disk and (store := self.context.datastore):
+            notices = disk_notices.follow(store, self.context.dialect, lambda _: extend_timeouts())
+            self._tasks.append(self._loop.create_task(notices))
 
     @property
     def _sync_pause_s(self) -> float:
@@ -153,8 +157,8 @@ class ReplicationWorker(Worker):
             await asyncio.sleep(DRAIN_POLL_S)
         self._cluster_scan.close()
         self._peer_poll.close()
-        for sync in self._syncs:
-            sync.cancel()
+        for task in self._tasks:
+            task.cancel()
         if self._file_sync is not None:
             self._file_sync.end()
         if self._fanout is not None:

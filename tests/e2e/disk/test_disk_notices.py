@@ -7,7 +7,7 @@ import pytest
 from dynomite_mp.disk.expiring_fields import ExpiringFields
 from dynomite_mp.disk.large_values import PROGRESS_BYTES
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.workers.io.log import disk_notices
+from dynomite_mp.workers.links import disk_notices
 from tests.kit.load.disk_store import DiskStore
 
 

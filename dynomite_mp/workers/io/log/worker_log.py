@@ -18,7 +18,6 @@ from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
-from dynomite_mp.workers.io.log import disk_notices
 from dynomite_mp.workers.io.log.files import log_directory, mark_as_copies
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
@@ -26,6 +25,7 @@ from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_r
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
 from dynomite_mp.workers.io.log.set_aside import set_aside_rows
 from dynomite_mp.workers.io.path.request_path import RequestPath
+from dynomite_mp.workers.links import disk_notices
 from dynomite_mp.workers.links.peer_link import PeerLink
 
 FORGET_S: Final = 2.0  # the node starts although its datastore does not answer

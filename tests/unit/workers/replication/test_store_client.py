@@ -10,9 +10,10 @@ import pytest
 
 from dynomite_mp.config.reading import Address
 from dynomite_mp.datastore.dialect import DIALECTS
-from dynomite_mp.datastore.question import DatastoreUnreachable
+from dynomite_mp.datastore.question import DatastoreUnreachable, in_steps
 from dynomite_mp.enums import DataStore
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.replication import store_client
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 REDIS = DIALECTS[DataStore.REDIS]
@@ -100,3 +101,32 @@ async def test_nobody_is_asked_where_there_is_no_datastore(tmp_path: Path) -> No
     for address in (None, DatastoreAddress(Address("", 0, str(tmp_path / "nobody")), managed=True)):
         with pytest.raises(DatastoreUnreachable):
             await StoreClient(address, REDIS).ask(REDIS.count())
+
+
+async def test_other_tasks_run_between_the_steps_of_a_computation(played: PlayedStore) -> None:
+    def steps():
+        for _ in range(3):
+            asyncio.get_running_loop().call_soon((ran := asyncio.Event()).set)
+            yield
+            assert ran.is_set()
+
+    with contextlib.closing(client(played)) as store:
+        await store.ask(in_steps(steps()))
+
+
+async def test_only_a_datastore_that_reports_no_work_times_out(played: PlayedStore, monkeypatch) -> None:
+    now_s = asyncio.get_running_loop().time()
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now_s)
+    with contextlib.closing(client(played)) as store:
+        played.go_on.clear()
+        asking = asyncio.create_task(store.ask(REDIS.count()))
+        await played.asked.wait()
+        for _ in range(10):
+            now_s += store_client.ANSWER_S / 2
+            store_client.extend_timeouts()
+            await asyncio.sleep(0)
+        assert not asking.done()
+        now_s += store_client.ANSWER_S + 1
+        with pytest.raises(DatastoreUnreachable, match="no reply in time"):
+            await asking
+        played.go_on.set()

@@ -1,6 +1,6 @@
 """Lets the cluster wait while this node's disk store loads or writes back a large value (disk/large_values.py).
 
-An election would not help, because the next leader has to load the same value.
+An election would not help, because the next leader has to load the same value. Repairs and scans wait too.
 
 Invariant: the wait ends with the store's turn, and is bounded by the size of the values. A store that hangs is still
 replaced. So is a node that becomes unresponsive, because each announcement covers only a short time.
