@@ -162,7 +162,7 @@ class Arrivals:
             latest = max((one.clock for one in unseen), default=0)
             is_earlier = is_outdated or (latest > entry.time and key not in self._window.omitted)
             merged = self._merger.merge(entry, write)
-            return rules.beside_unknown(merged, is_earlier) if latest else merged
+            return rules.beside_unknown(merged, is_earlier) if unseen else merged
         return [] if is_outdated else self._merger.merge(entry, write)
 
     def take_copied(

@@ -9,6 +9,7 @@
     the source has noticed that another origin has gone    the changed keys
     another catch-up has passed over the source's entries  the keys whose values it has asked for
     a wrong clock has expired keys at all replicas         the missing keys with deadlines, from each datacenter
+    a cache has lost its items, and has kept its log       the missing keys, from each datacenter
 
 An origin that has gone may have left two things at one shard only: values from an unfinished catch-up, and keys whose
 whole values it was asked for. So that shard asks the others to look at its changed keys.
@@ -164,7 +165,8 @@ class CatchUp:
                 self._start(Mode.FILLS, own[best])
         elif not is_filling:
             self._choose(sources)
-        self.is_filling = is_filling or self._awaits_pages() or self._expects_source
+        expects_source = self._is_undecided and (self._is_early or self.awaits_decision)
+        self.is_filling = is_filling or self._awaits_pages() or expects_source
         self._has_served |= not self.is_filling
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
@@ -194,10 +196,6 @@ class CatchUp:
     def _is_early(self) -> bool:
         is_soon = self._env.now_ms < self._began_ms + MEET_SILENCES * self._env.limits.silence_ms
         return is_soon and self.may_hear_more()
-
-    @property
-    def _expects_source(self) -> bool:
-        return self._is_undecided and (self._is_early or self.awaits_decision)
 
     @property
     def awaits_decision(self) -> bool:
@@ -234,7 +232,10 @@ class CatchUp:
                 self._start(mode, [one], None if missing else logged)
         for one, status in sources.items():
             if self._round is None and has_expired_keys(status, origins, self._positions.origin):
-                self._start(Mode.RELOADS, [one])
+                if self._copy.datastore.flush_rules is None:
+                    self._start(Mode.RELOADS, [one])
+                elif self._mode(one, status) is Mode.MERGES:  # the shard can name the deletions that the source lacks
+                    self._start(Mode.ADDS, [one], {**self._vector_of(one, status), status.origin: UNLIMITED})
 
     def _vector_of(self, shipper: Shipper, status: RemoteStatus) -> Seen:
         return self._positions.shared(shipper.remote.place, status.origins, shipper.remote.place)

@@ -32,7 +32,7 @@ from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 class Mode(Enum):
     MERGES = 0
     FILLS = 1  # the shard began empty, and serves no client until it has all keys
-    ADDS = 2  # the source has keys from before its log; existing keys are kept
+    ADDS = 2  # the source has keys from before its log, or a cache has lost its items; existing keys are kept
     REPLACES = 3  # an operator has given up the writes that the shard cannot name
     RELOADS = 4  # keys have expired early; the source lists those with deadlines, and the shard asks for missing ones
 

@@ -53,7 +53,8 @@ from dynomite_mp.replication.datacenters.origins import (
     sync_of,
 )
 from dynomite_mp.replication.datacenters.positions import START, Positions
-from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.rounds import awaits_keys
+from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of
@@ -96,7 +97,8 @@ class Peering:
         self._fork: int | None = None  # another datacenter has merged other entries behind this one
         self._inherited = copy.log.last  # the last entry of earlier leaders
         self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
-        self.is_behind = len(shard.members) == 1
+        self._is_cache = copy.datastore.flush_rules is not None
+        self.is_behind = len(shard.members) == 1 or (self._is_cache and not copy.has_position)
         self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
 
     @property
@@ -228,6 +230,8 @@ class Peering:
         for status in (one.status for one in self.shippers if one.status and one.status.serves):
             self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
             if self._copy.origins.get(status.origin, 0) < missed or self.catch_up.coming or self._fork is not None:
+                return True
+            if self._is_cache and awaits_keys(status, self._copy.origins):  # a write that missed would delete its item
                 return True
         return self._is_meeting
 
@@ -408,11 +412,11 @@ class Peering:
         return {**self._positions.shared(place, request.payload[messages.REMOTE_SEEN], place), origin: request.number}
 
     def has_read_log(self, origin: int, request: Request) -> bool:
-        return not _has_writes(request) or self.history.read_some(place_of(origin), self._vector(origin, request))
+        return not carries_writes(request) or self.history.read_some(place_of(origin), self._vector(origin, request))
 
     def arrivals(self, request: Request) -> Arrivals | None:
         """Return the Arrivals of a transaction from this request on, or None without writes. Needs `has_read_log`."""
-        return self._new_arrivals(is_filling=self.is_filling) if _has_writes(request) else None
+        return self._new_arrivals(is_filling=self.is_filling) if carries_writes(request) else None
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
@@ -493,7 +497,3 @@ class Peering:
         are_true = not self.catch_up.forks or all(map(self.catch_up.has_supplied, self.shippers))  # their vectors
         self.keep_from = min(seqs) + 1 if are_true and min(seqs) >= self._copy.log.first else 0
         self.history.forget(min(reachable, default=min(seqs)))
-
-
-def _has_writes(request: Request) -> bool:
-    return bool(request.payload[messages.REMOTE_WRITES]) or request.payload[messages.REMOTE_PAGE] is not None

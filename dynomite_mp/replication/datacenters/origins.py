@@ -52,7 +52,8 @@ class Slot(IntEnum):
     """Of a place: the time of its last flush. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
     PASSED = 21  # of an origin: a catch-up from a third datacenter has passed over its entries up to here;
     # of an origin and 1: the requests for values in those entries have been fetched up to here
-    EXPIRED = 22  # the last entry that has accepted an early expiry; of a place: the last one that it was scanned for
+    EXPIRED = 22  # the last entry that has accepted an early expiry, or the loss of all items of a cache;
+    # of a place: the last one that it was scanned for
 
 
 class Sync(IntEnum):

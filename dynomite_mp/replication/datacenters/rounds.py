@@ -33,7 +33,7 @@ class Round:
     mode: Mode
     sources: deque[Source]
     logged: Seen | None
-    """After a notice or in a search: the writes that are not fetched. The shard's positions then stay as they are."""
+    """After a notice, in a search, or for an empty cache: the writes that are not fetched. No position rises then."""
     passes: deque[Pass] = field(default_factory=deque)
     has_keys: bool | None = None
     is_full: bool = False
@@ -124,7 +124,7 @@ def new_round(
     own, known = Round(mode, deque(Source(one, one.target) for one in sources), logged), set[int]()
     for status in (one.status for one in sources if one.status):
         known |= {status.origin, *status.origins}
-        if mode is Mode.RELOADS:
+        if mode is Mode.RELOADS or (mode is Mode.ADDS and logged):
             own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
         else:
             own.notices |= notices_of(status, stored)
@@ -135,8 +135,12 @@ def new_round(
 def has_expired_keys(source: RemoteStatus, stored: Mapping[int, int], own: int) -> bool:
     """Return whether the source may have keys that have expired early here. It must first have the entries that wrote
     them."""
+    return awaits_keys(source, stored) and stored[slot(Slot.EXPIRED)] <= source.origins.get(own, 0)
+
+
+def awaits_keys(source: RemoteStatus, stored: Mapping[int, int]) -> bool:
     compared = stored.get(slot(Slot.EXPIRED, place_of(source.origin)), 0)
-    return compared < stored.get(slot(Slot.EXPIRED), 0) <= source.origins.get(own, 0)
+    return source.supplies and compared < stored.get(slot(Slot.EXPIRED), 0)
 
 
 def notices_of(source: RemoteStatus, stored: Mapping[int, int]) -> dict[int, int]:

@@ -27,8 +27,17 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
     is_kept,
 )
-from dynomite_mp.protocol.log.messages import AT_MAJORITY, REMOTE, REMOTE_WRITES, RemoteStatus, Replies, known
+from dynomite_mp.protocol.log.messages import (
+    AT_MAJORITY,
+    REMOTE,
+    REMOTE_PAGE,
+    REMOTE_WRITES,
+    RemoteStatus,
+    Replies,
+    known,
+)
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
@@ -238,6 +247,10 @@ def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:
     if not own or operation[SOURCE] in (FROM_REMOTE, FROM_REMOTE_VALUE) or is_kept(own[0]):
         return []
     return [write for write in own if write[KEYS] and write[KIND] != CANCELLED]
+
+
+def carries_writes(request: Request) -> bool:
+    return bool(request.payload[REMOTE_WRITES]) or request.payload[REMOTE_PAGE] is not None
 
 
 def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:

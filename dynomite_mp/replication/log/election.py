@@ -167,4 +167,5 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = -max(status.handicap, Handicap.LITTLE_ROOM), not status.may_have_evicted, -status.handicap
-    return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)
+    reached = (status.acknowledged or START) if status.contents == Contents.LOST else START  # see rebase.py
+    return holds, status.unmerged, fitness, is_clean, status.position, reached, -shard.members.index(member)

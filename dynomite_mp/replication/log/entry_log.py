@@ -415,6 +415,18 @@ class EntryLog:
     def _named_after(self, after: int, through: int) -> int:
         return min(after, self.first - 1) if through + 1 >= self.first else self.first - 1
 
+    def saved_origins(self) -> tuple[int, dict[int, int]] | None:
+        """Return an entry and the origins behind it, if the log still has all later entries."""
+        term, seq, origins = unsealed(self._disk.load("origins")) or (0, -1, {})
+        return (seq, origins) if self.first - 1 <= seq <= self.last and self.term_at(seq) == term else None
+
+    def save_origins(self, origins: dict[int, int]) -> None:
+        """Keep a copy of the origins behind the last entry, unless the newer half of the log has one. See rebase.py."""
+        seq, _ = self.saved_origins() or (-1, {})
+        if seq < (self.first + self.last) // 2:
+            with suppress(OSError):  # a full disk is reported when an entry is appended
+                self._disk.save("origins", sealed((self.term, self.last, origins)), sync=False)
+
     def _save(self, terms: Terms) -> None:
         self._disk.save("terms", sealed(terms), sync=False)
 

@@ -26,6 +26,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
+from dynomite_mp.replication.log.rebase import trim
 from dynomite_mp.replication.log.shards import Shard
 
 log = logging.getLogger("dynomite_mp.io")
@@ -366,5 +367,5 @@ class Follower:
             copy.promise(remembers=True)
         if self._env.now_ms > self._trimmed_ms + TRIM_MS:
             self._trimmed_ms = self._env.now_ms
-            copy.trim(min(self._keep_from, self._source.keep_from), self._env.limits)
+            trim(self._env, copy, min(self._keep_from, self._source.keep_from))
         copy.log.compact()

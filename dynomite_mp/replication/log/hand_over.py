@@ -157,7 +157,7 @@ class HandOver:
             "sides wrote, only the later value stays. Raise hint_log_bytes_max",
             self._name,
         )
-        if copy.has_position and copy.log.acknowledged_after <= self._after:
+        if (copy.has_position or copy.datastore.flush_rules) and copy.log.acknowledged_after <= self._after:
             self._changed_from = b""
         elif copy.has_position and self._may_send_all:
             self._cursor = 0
@@ -306,9 +306,12 @@ class HandOver:
             self._cursor = after or None
         listed = self._refused if is_portable else self._listed
         keys = list(islice(reversed(self._wanted) if is_wanted else listed, self._page_keys))
-        keys = keys[: (yield from fitting(datastore, keys))]
-        writes = yield from datastore.values(keys, is_portable, self._env.wall_ms() - self._ahead_ms)
-        yield from datastore.verify()
+        if is_wanted and not self._copy.has_position and (rules := datastore.flush_rules):
+            writes = [rules.deletion(key) for key in keys]  # the items are lost, and the leader's are outdated
+        else:
+            keys = keys[: (yield from fitting(datastore, keys))]
+            writes = yield from datastore.values(keys, is_portable, self._env.wall_ms() - self._ahead_ms)
+            yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
@@ -341,6 +344,8 @@ class HandOver:
         if is_damaged and self._has_gap and self._may_send_all:
             self._cursor = 0
         for key, change in rows.items():
+            if not self._copy.has_position and (key in self._replaced or self._outlives_flush(key)):
+                continue  # its last value has travelled in an entry, or is a pending flush
             in_gap = self._has_gap and change.seq > self._after and not key.startswith(RESERVED)
             if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None

@@ -444,13 +444,16 @@ class Merge:
         return row if row and row.seq > self._since else Change(0, 0)
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
-        if (rules := self._copy.datastore.flush_rules) is None or not (row := self._dropped_row(key)).seq:
+        """Adapt a cache's merged writes to this side's writes of the key that the log no longer has."""
+        if (rules := self._copy.datastore.flush_rules) is None or self.is_complete or self._outlives_flush(key):
             return merged
+        row, may_be_any = self._dropped_row(key), self._copy.log.acknowledged_after > self._since
         if row.replaced_after(self._since) > timestamp:
             return []
-        if row.seq >= self._first and not self._since < row.replaced_seq < self._first:
+        if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged
-        return rules.beside_unknown(merged, row.seq < self._first and row.timestamp > timestamp)
+        latest_us = max(row.timestamp if row.seq < self._first else 0, self._oldest_us if may_be_any else 0)
+        return rules.beside_unknown(merged, latest_us > timestamp)
 
     def keeps_replaced(self, key: bytes, theirs_us: int, *, takes: bool) -> bool:
         """Return whether the losing side has replaced the value on which a cache's winning value builds."""
@@ -469,6 +472,6 @@ class Merge:
         changes = log.changes.get(keys)  # first, because damage to the table shortens its span
         if is_entry and self._copy.datastore.flush_rules and not self._outlives_flush(key):
             changes.pop(key, None)  # see _beside_dropped
-        if log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
+        elif log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
             return True
         return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes.values())

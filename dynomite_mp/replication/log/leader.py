@@ -47,7 +47,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
-from dynomite_mp.replication.log.rebase import rebase
+from dynomite_mp.replication.log.rebase import continue_empty, rebase, trim
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 log = logging.getLogger("dynomite_mp.io")
@@ -155,7 +155,7 @@ class Leader:
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
-            self._copy.trim(min(self._keep_from(), self._source.keep_from), self._env.limits)
+            trim(self._env, self._copy, min(self._keep_from(), self._source.keep_from))
         self._copy.log.compact()
         if self.is_elected and self._copy.dirty:
             return self._checkpoint()
@@ -188,6 +188,8 @@ class Leader:
         if not copy.has_position and (copy.remains or not self.is_elected):
             yield from copy.read_origins()
         if self.is_elected:
+            if (yield from continue_empty(self._env, copy, self.term)):  # a sole replica's log has all that it has sent
+                self.is_unclean = bool(self._followers) or not copy.ballot.remembers
             has_lost_position = not copy.has_position
             needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
             if needs_rebase and not (yield from rebase(self._env, copy, self._source)):

@@ -39,7 +39,7 @@ from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
 from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
-from dynomite_mp.replication.log.ports import Disk, Limits
+from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
@@ -133,9 +133,6 @@ class LocalCopy:
         self.log.reset([], 0)
         self.ballot, self.commit, self.origins = Ballot(), 0, {}
         self.store_ballot(self.ballot)
-
-    def trim(self, keep_from: int, limits: Limits) -> None:
-        self.log.trim(min(keep_from, self.commit + 1), limits.recent_bytes, limits.log_bytes)
 
     # ---- what it holds
 

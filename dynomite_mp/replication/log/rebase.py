@@ -2,18 +2,48 @@
 
 No entries lead to its keys, so every follower needs a full sync. A leader with a position first moves the keys of its
 entries into the table of changed keys, so that it can still order the writes of outboxes and hand-overs.
+
+An empty cache with other datacenters continues its log instead, as if it had evicted all items. A new log would drop
+the deletions and overwrites that those datacenters are missing, and would copy their outdated items back.
 """
 
 import logging
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import RESET
+from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS
 from dynomite_mp.protocol.log.messages import Contents, Remains, isolated_term
 from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 log = logging.getLogger("dynomite_mp.io")
+
+
+def trim(env: Environment, copy: LocalCopy, keep_from: int) -> None:
+    """Drop old entries. A cache first saves the origins, because it can lose its record with its items."""
+    if env.remote and copy.datastore.flush_rules and copy.contents is Contents.EXACT and not copy.dirty:
+        copy.log.save_origins(copy.origins)
+    copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
+
+
+def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[bool]:
+    """Give an empty cache the position of its log's end, and return whether it has. A catch-up then adds the items."""
+    is_empty = copy.contents is Contents.LOST and not copy.remains and copy.ballot.empty_at <= copy.log.last
+    if not (is_empty and env.remote and copy.datastore.flush_rules and (saved := copy.log.saved_origins())):
+        return False
+    seq, copy.origins = saved
+    for page in copy.log.pages(seq):
+        copy.origins = copy.origins_with(entry.origins for entry in page)
+        yield from copy.datastore.pause()
+    is_damaged = seq + 1 < copy.log.first
+    if is_damaged or not remote_origins(copy.origins) or copy.origins.get(slot(Slot.FILL), 0) % 2:
+        return False
+    log.warning("shard %s: all items are lost; the log goes on, and the other datacenters add theirs", copy.name)
+    copy.origins = copy.origins_with(({slot(Slot.EXPIRED): epoch << SEQ_BITS | copy.log.last + 1},))
+    copy.contents = Contents.EXACT
+    yield from copy.save()
+    return True
 
 
 def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:

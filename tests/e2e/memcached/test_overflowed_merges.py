@@ -1,8 +1,11 @@
-"""After a log overflow, a later change of an old value does not undo the other side's replacement of that value."""
+"""A log overflow or a restart during a partition brings no replaced value back."""
 
+import os
 import shutil
-from contextlib import suppress
+import signal
+from contextlib import contextmanager, suppress
 from itertools import permutations, product
+from pathlib import Path
 
 import pytest
 
@@ -37,19 +40,14 @@ def wrong_items(cluster, cases):
     return wrong
 
 
-@pytest.mark.parametrize(
-    ("layout", "overflowing"),
-    [(LAYOUTS["1x3"], 0), (LAYOUTS["1x3"], 1), (TWO, 0)],
-    ids=["minority", "majority", "datacenter"],
-)
-def test_no_replaced_value_returns(layout, overflowing):
-    cases = {b"k%d" % at: case for at, case in enumerate(product((0, 1), CASES))}
+@contextmanager
+def partitioned(layout, cases):
+    """Cut the first node off for the block, and check the items after the merge."""
     with running_cluster(layout, data_store="memcache", peer_silence_ms=2000, hint_log_bytes_max=1 << 20) as cluster:
         cluster.wait_leading()
         nodes = cluster.nodes
         links = [pair for pair in permutations(nodes, 2) if nodes[0] in pair]
         with Text(nodes[0].host) as first, Text(nodes[1].host) as second:
-            clients = first, second
             for key in cases:
                 first.call(b"ms %b 2 k\r\n10" % key)
             wait_for(lambda: not wrong_items(cluster, dict.fromkeys(cases, (0, [{b"10"}]))), 30, "the items")
@@ -57,10 +55,7 @@ def test_no_replaced_value_returns(layout, overflowing):
                 rest(node, f"/peer/down/{peer.host}")
             wait_for(lambda: roles(nodes[0]) == ["leader" if layout is TWO else "isolated"], 30, "the partition")
             wait_for(lambda: any("leader" in roles(node) for node in nodes[1:]), 30, "the other leader")
-            for step, (key, (side, case)) in product((0, 1), cases.items()):
-                assert b"ERROR" not in clients[side ^ step].call(case[step] % key)
-            for node in nodes[1:] if overflowing else nodes[:1]:
-                overflow(node, clients[overflowing])
+            yield nodes, (first, second)
         for node, peer in links:
             rest(node, f"/peer/up/{peer.host}")
         cluster.wait_leading()
@@ -68,3 +63,36 @@ def test_no_replaced_value_returns(layout, overflowing):
         with suppress(AssertionError):  # the items say more
             wait_for(lambda: not wrong_items(cluster, cases), 20)
         assert not (wrong := wrong_items(cluster, cases)), str(wrong)
+
+
+@pytest.mark.parametrize(
+    ("layout", "overflowing"),
+    [(LAYOUTS["1x3"], 0), (LAYOUTS["1x3"], 1), (TWO, 0)],
+    ids=["minority", "majority", "datacenter"],
+)
+def test_no_replaced_value_returns(layout, overflowing):
+    cases = {b"k%d" % at: case for at, case in enumerate(product((0, 1), CASES))}
+    with partitioned(layout, cases) as (nodes, clients):
+        for step, (key, (side, case)) in product((0, 1), cases.items()):
+            assert b"ERROR" not in clients[side ^ step].call(case[step] % key)
+        for node in nodes[1:] if overflowing else nodes[:1]:
+            overflow(node, clients[overflowing])
+
+
+@pytest.mark.parametrize(
+    ("layout", "overflows"),
+    [(LAYOUTS["1x3"], True), (TWO, False), pytest.param(TWO, True, marks=pytest.mark.slow)],
+    ids=["minority", "datacenter", "datacenter with overflow"],
+)
+def test_a_restart_of_memcached_undoes_no_write_that_the_other_side_is_missing(layout, overflows):
+    writes = [*((one, {None} if overflows else {b"70"}) for one in STORES), *((one, {None}) for one in REMOVALS)]
+    cases = {b"k%d" % at: (0, case) for at, case in enumerate([*writes, (b"mg %b", {b"10"})])}
+    with partitioned(layout, cases) as (nodes, (client, _)):
+        for key, (_, (write, _)) in cases.items():
+            assert b"ERROR" not in client.call(write % key)
+        if overflows:
+            overflow(nodes[0], client)
+        else:
+            wait_for(lambda: any(Path(nodes[0].conf["data_dir"]).rglob("origins")), 30, "the saved origins")
+        os.kill(nodes[0].pid_of("datastore"), signal.SIGKILL)
+        wait_for(lambda: "has lost its keys" in nodes[0].log(), 30, "the restart")
