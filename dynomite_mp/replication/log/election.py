@@ -124,14 +124,14 @@ def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) 
     """Return whether its log has every committed entry, but neither its keys nor another voter's are fit to be
     served."""
     is_needed = not any(_has_all(shard, one, voters) for one in voters.values())
-    return own.can_lead and own.contents == Contents.MIXED and is_needed and _covers_commits(shard, own, voters)
+    return own.can_lead and own.contents == Contents.MIXED and is_needed and covers_commits(shard, own, voters)
 
 
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
-    return own.contents <= Contents.AHEAD and _covers_commits(shard, own, voters)
+    return own.contents <= Contents.AHEAD and covers_commits(shard, own, voters)
 
 
-def _covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
+def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
     covered = sum(one.acknowledged is not None and one.acknowledged <= own.position for one in voters.values())
     return (
         len(voters) >= shard.majority
@@ -158,7 +158,9 @@ def _holding(status: Status) -> tuple[object, ...]:
     """Rank a replica by its data. A replica with dirty keys ranks by its other keys, and above keys of unknown age."""
     verified = START if status.remains else max(status.position, status.reach)
     has_keys = status.remains, status.contents == Contents.UNKNOWN
-    return verified, status.position, status.reach, has_keys, status.unmerged
+    is_empty = status.contents == Contents.LOST and not status.remains  # a cache continues its log; see rebase.py
+    logged = max(status.commit, status.acknowledged or START) if is_empty else START
+    return verified, status.position, status.reach, has_keys, logged, status.unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
@@ -167,5 +169,4 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = -max(status.handicap, Handicap.LITTLE_ROOM), not status.may_have_evicted, -status.handicap
-    reached = (status.acknowledged or START) if status.contents == Contents.LOST else START  # see rebase.py
-    return holds, status.unmerged, fitness, is_clean, status.position, reached, -shard.members.index(member)
+    return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)

@@ -303,7 +303,10 @@ class Follower:
             self._env.has_update = True
 
     def _begin_sync(self, log_info: LogInfo, passes: Sequence[Pass]) -> Job[None]:
-        """Begin a sync. The replica keeps its keys, and loses only its position."""
+        """Begin a sync. The replica keeps its keys, and loses only its position.
+
+        A cache needs a sync after every restart. So it keeps its log if the leader's continues it. Otherwise a rolling
+        restart would leave no replica with the writes that another datacenter is missing."""
         copy, is_full = self._copy, passes[0].which is Keys.ALL
         log.warning("shard %s: %s begins", self._name, "a full sync" if is_full else "a sync of the changed keys")
         self._env.host.count("log_full_syncs", is_full)
@@ -315,10 +318,14 @@ class Follower:
         self._source.end_scans()
         copy.commit, copy.origins, copy.expired_ms = 0, {}, 0 if is_full else copy.expired_ms
         yield from copy.save()
-        copy.log.reset(log_info.terms, log_info.last)
-        self._lower_unmerged(log_info.last)
+        fork = copy.log.common(log_info.terms, log_info.last)
+        if copy.datastore.flush_rules and fork and fork + 1 >= max(log_info.first, copy.log.first):
+            copy.log.truncate(fork)
+        else:
+            copy.log.reset(log_info.terms, log_info.last)
+        self._lower_unmerged(copy.log.last)
         copy.promise(base=log_info.base, has_prior_keys=False)
-        copy.mark_dirty([FUNCTIONS, *dirty], log_info.last + 1)
+        copy.mark_dirty([FUNCTIONS, *dirty], copy.log.last + 1)
         self._copier.start(Goal.SYNC, passes)
         self._start(log_info)
 

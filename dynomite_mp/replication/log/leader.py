@@ -188,8 +188,7 @@ class Leader:
         if not copy.has_position and (copy.remains or not self.is_elected):
             yield from copy.read_origins()
         if self.is_elected:
-            if (yield from continue_empty(self._env, copy, self.term)):  # a sole replica's log has all that it has sent
-                self.is_unclean = bool(self._followers) or not copy.ballot.remembers
+            yield from continue_empty(self._env, copy, self.term)
             has_lost_position = not copy.has_position
             needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
             if needs_rebase and not (yield from rebase(self._env, copy, self._source)):

@@ -27,23 +27,22 @@ def trim(env: Environment, copy: LocalCopy, keep_from: int) -> None:
     copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
 
 
-def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[bool]:
-    """Give an empty cache the position of its log's end, and return whether it has. A catch-up then adds the items."""
+def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
+    """Give an empty cache the position of its log's end. A catch-up then adds the items."""
     is_empty = copy.contents is Contents.LOST and not copy.remains and copy.ballot.empty_at <= copy.log.last
     if not (is_empty and env.remote and copy.datastore.flush_rules and (saved := copy.log.saved_origins())):
-        return False
+        return
     seq, copy.origins = saved
     for page in copy.log.pages(seq):
         copy.origins = copy.origins_with(entry.origins for entry in page)
         yield from copy.datastore.pause()
     is_damaged = seq + 1 < copy.log.first
     if is_damaged or not remote_origins(copy.origins) or copy.origins.get(slot(Slot.FILL), 0) % 2:
-        return False
+        return
     log.warning("shard %s: all items are lost; the log goes on, and the other datacenters add theirs", copy.name)
     copy.origins = copy.origins_with(({slot(Slot.EXPIRED): epoch << SEQ_BITS | copy.log.last + 1},))
     copy.contents = Contents.EXACT
     yield from copy.save()
-    return True
 
 
 def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:

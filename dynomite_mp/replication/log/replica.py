@@ -44,6 +44,7 @@ from dynomite_mp.replication.log.election import (
     Verdict,
     awaited,
     best,
+    covers_commits,
     current_decision,
     decisions_in,
     fencing_epoch,
@@ -834,7 +835,9 @@ class Replica(Jobs):
             self._campaign = None
             parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
-            leader.is_unclean = outcome is Verdict.UNCLEAN
+            logged = own._replace(position=self.copy.log.position_at(self.copy.log.last))  # an empty cache goes by that
+            has_whole_log = not self.copy.has_position and covers_commits(self.shard, logged, {**votes, me: own})
+            leader.is_unclean = outcome is Verdict.UNCLEAN and not has_whole_log
             self._set_leader(me)
         elif self._election.now_ms > campaign.end_ms:
             self._campaign = None

@@ -11,6 +11,7 @@ import pytest
 
 from tests.e2e.memcached.test_merged_flushes import TWO, overflow
 from tests.kit.cluster import LAYOUTS, rest, roles, running_cluster
+from tests.kit.faults import both_ways, running_stage
 from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.memcached_commands import store_of
@@ -96,3 +97,23 @@ def test_a_restart_of_memcached_undoes_no_write_that_the_other_side_is_missing(l
             wait_for(lambda: any(Path(nodes[0].conf["data_dir"]).rglob("origins")), 30, "the saved origins")
         os.kill(nodes[0].pid_of("datastore"), signal.SIGKILL)
         wait_for(lambda: "has lost its keys" in nodes[0].log(), 30, "the restart")
+
+
+@pytest.mark.slow
+def test_rolling_restarts_in_both_datacenters_keep_their_backlogs():
+    with running_stage(LAYOUTS["2x2"], data_store="memcache") as stage:
+        if not stage.cuts.is_usable:
+            pytest.skip("a partition needs root and nftables")
+        cluster, nodes = stage.cluster, stage.cluster.nodes
+        cluster.wait_leading()
+        stage.cuts.cut(both_ways(nodes[:2], nodes[2:]))
+        cases = {b"k%d" % at: (at, [{b"70"}]) for at in (0, 2)}
+        for key, (at, _) in cases.items():
+            with Text(nodes[at].host) as client:
+                assert client.call(STORES[0] % key).startswith(b"HD")
+        for node in nodes:
+            syncs = node.log().count("the sync is complete")
+            os.kill(node.pid_of("datastore"), signal.SIGKILL)
+            wait_for(lambda node=node, syncs=syncs: node.log().count("the sync is complete") > syncs, 30, "the sync")
+        stage.cuts.heal()
+        wait_for(lambda: not wrong_items(cluster, cases), 30, "the merge")
