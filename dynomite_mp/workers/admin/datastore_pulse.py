@@ -3,7 +3,7 @@
 It also asks the supervisor to restart a managed datastore that is stuck in a script. Such a server ignores SIGTERM, and
 refuses SCRIPT KILL once the script has written. It replies BUSY, unless the script hangs inside one call such as
 `string.find`. So an unresponsive datastore also counts as stuck if an io worker has waited for a script since the last
-ping.
+ping. The time for which a disk store reports its own work does not count against the script.
 
 The connection has a name while the node uses the datastore, so that other nodes keep away (io.datastore_check).
 
@@ -24,6 +24,7 @@ from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.metrics.report import node_id
 from dynomite_mp.workers.admin.node_source import SlabSource
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
+from dynomite_mp.workers.links import disk_notices
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import connection_name, open_store, single_connection_name
 
@@ -32,6 +33,7 @@ log = logging.getLogger("dynomite_mp.admin")
 PING_S: Final = 1.0
 RECONNECT_S: Final = 10.0  # the machine of an external datastore may have restarted without closing the connection
 STUCK_TIMEOUTS: Final = 4  # no client has waited for the script for a long time
+WORK_MOST_S: Final = 300.0  # an endless script can keep a disk store loading keys
 WITHOUT_COPY: Final = ("unreachable", "full sync", "unknown data")
 BUSY: Final = b"-BUSY "
 
@@ -56,10 +58,23 @@ class DatastorePulse:
         self._asked_s: float | None = None  # the time of the first ping that has got no proper reply
         self._is_in_script = self._kills_script = self._is_unkillable = False
         self._script_seconds = source.slow_script_seconds()  # before the last ping that was answered
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._work_s = self._noted_s = 0.0  # the disk store's work since `_asked_s`, and until when that is counted
+        self._tasks = [asyncio.create_task(self._run())]
+        if context.config.is_on_disk and (store := context.datastore):
+            self._tasks.append(asyncio.create_task(disk_notices.follow(store, context.dialect, self._note_work)))
 
     def close(self) -> None:
-        self._task.cancel()
+        for task in self._tasks:
+            task.cancel()
+
+    def _note_work(self, _size_bytes: int) -> None:
+        now_s = time.monotonic()
+        self._work_s += min(now_s - self._noted_s, disk_notices.STEP_S)
+        self._noted_s = now_s
+
+    def _note_ping(self) -> None:
+        if self._asked_s is None:
+            self._asked_s, self._work_s = time.monotonic(), 0.0
 
     def tick(self) -> None:
         """Call this once a second."""
@@ -68,12 +83,13 @@ class DatastorePulse:
         context.port.slab.set_gauge("datastore_unresponsive_seconds", int(waited_s))
         context.port.slab.set_gauge("datastore_in_script", self._is_in_script)
         has_script = self._is_in_script or self._source.slow_script_seconds() > self._script_seconds
-        is_stuck = has_script and waited_s * 1000 > STUCK_TIMEOUTS * context.config.timeout
+        script_ms = 1000 * (waited_s - min(self._work_s, WORK_MOST_S))
+        is_stuck = has_script and script_ms > STUCK_TIMEOUTS * context.config.timeout
         if not (is_stuck and context.datastore is not None and context.datastore.managed):
             return
         rows, own_id = self._source.report().replicas, node_id(self._source.view.topology.local)
         self._kills_script = any(row.address == own_id for row in rows)
-        is_hopeless = self._is_unkillable or waited_s * 1000 > 2 * STUCK_TIMEOUTS * context.config.timeout
+        is_hopeless = self._is_unkillable or script_ms > 2 * STUCK_TIMEOUTS * context.config.timeout
         has_files = context.config.datastore_persistence is not DatastorePersistence.NONE
         if is_led_by_others(rows, own_id) or (is_hopeless and has_files and has_other_copies(rows, own_id)):
             self._restart(f"it has been stuck in a script for {waited_s:.0f} s, and other replicas have its shards")
@@ -91,13 +107,13 @@ class DatastorePulse:
                 self._asked_s, self._is_in_script = None, False
 
     async def _keep_pinging(self, address: DatastoreAddress) -> None:
-        self._asked_s = self._asked_s or time.monotonic()
+        self._note_ping()
         async with asyncio.timeout(RECONNECT_S):
             reader, writer = await open_store(address, self._context.dialect)
         name = ""
         with contextlib.closing(writer):
             while True:
-                self._asked_s = self._asked_s or time.monotonic()
+                self._note_ping()
                 wanted, script_seconds = self._name(), self._source.slow_script_seconds()
                 writer.write(self._context.dialect.naming(wanted) if wanted != name else self._context.dialect.ping)
                 async with asyncio.timeout(RECONNECT_S):
