@@ -152,10 +152,10 @@ class Dialect(Protocol):
     def exist(self, keys: Sequence[bytes]) -> Question[list[bool | None]]:
         """Tell whether each key exists. None means that the datastore did not say."""
 
-    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
+    def states(self, keys: Sequence[bytes], detail: int = 0) -> Question[dict[bytes, Held]]:
         """Return the digest and expiry of each key. Keys that are missing or being written are omitted.
 
-        `with_lag` includes the lag of consumer groups, which only datastores of one `version` count alike.
+        `detail` is a question.Detail. The values are read in batches of at most question.BATCH_BYTES.
         """
 
     def value(self, key: bytes) -> Question[Value | None]:

@@ -9,8 +9,9 @@
 The queries are in datastore.dialect, and the connections are in workers.replication.store_client.
 """
 
-from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
+from enum import IntEnum
+from typing import Any, Final, NamedTuple, TypeVar
 
 from dynomite_mp.errors import StoreError
 
@@ -97,3 +98,29 @@ async def answer(question: Question[T], exchange: Exchange) -> T:
     except StopIteration as end:
         found: T = end.value
         return found
+
+
+class Detail(IntEnum):
+    """What a digest covers of a consumer group. Each level includes those before it. Nodes exchange the numbers."""
+
+    BASIC = 0
+    """Its name, its last delivered id, and the number of its pending entries."""
+    LAG = 1
+    """Its lag, which only datastores of one version count alike."""
+    PENDING = 2
+    """The ids and consumers of its pending entries. Concurrent reads in two datacenters leave them different."""
+
+
+BATCH_BYTES: Final = 4 << 20
+
+
+def batches_by_size(items: Sequence[T], sizes: Sequence[int]) -> Iterator[Sequence[T]]:
+    """Divide the items into batches of at most BATCH_BYTES. A larger item is alone in its batch."""
+    start = total = 0
+    for at, size in enumerate(sizes):
+        if at > start and total + size > BATCH_BYTES:
+            yield items[start:at]
+            start, total = at, 0
+        total += size
+    if items:
+        yield items[start:]

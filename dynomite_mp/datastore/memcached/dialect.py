@@ -14,7 +14,15 @@ from typing import Any, Final, Self
 from urllib.parse import unquote_to_bytes
 
 from dynomite_mp.datastore.backup_filters import MemcachedFilter
-from dynomite_mp.datastore.question import DatastoreUnreachable, Held, Question, Refused, Requests, Value
+from dynomite_mp.datastore.question import (
+    DatastoreUnreachable,
+    Held,
+    Question,
+    Refused,
+    Requests,
+    Value,
+    batches_by_size,
+)
 from dynomite_mp.errors import ProtocolError
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.memcache import items
@@ -33,6 +41,7 @@ NEEDED_SETTINGS: Final = {
 OLDEST: Final = (1, 6, 10)
 """The first version whose meta commands have their final form."""
 SOME_TIME_MS: Final = 1 << 52  # stands for any expiry: datastores report it in seconds, each by its own clock
+ITEM_SIZE: Final = re.compile(rb"HD s(\d+)")
 LISTED: Final = re.compile(rb"key=(\S+) [^\n]*\n")
 LISTED_RECORD: Final = re.compile(rb"%FFdyno%3Alog%3A\S+%20record(?= )")
 LISTED_PER_S: Final = 20_000  # the lowest expected rate of a key listing
@@ -205,7 +214,16 @@ class Memcache:
         replies = yield Requests([items.peek(key, with_value=False) for key in keys], len(keys))
         return [{b"HD": True, b"EN": False}.get(reply[:2]) for reply in replies]
 
-    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
+    def states(self, keys: Sequence[bytes], detail: int = 0) -> Question[dict[bytes, Held]]:
+        asked = [request(b"mc:peek", key, items.line_of(b"mg", key, b"s u")) for key in keys]
+        replies = yield Requests(asked, len(keys))
+        sizes = [int(told[1]) if (told := ITEM_SIZE.match(reply)) else 0 for reply in replies]
+        states: dict[bytes, Held] = {}
+        for batch in batches_by_size(keys, sizes):
+            states |= yield from self._states(batch)
+        return states
+
+    def _states(self, keys: Sequence[bytes]) -> Question[dict[bytes, Held]]:
         replies = yield Requests([items.peek(key) for key in keys], len(keys))
         found = {key: items.item_in(reply, 1) for key, reply in zip(keys, replies, strict=True)}
         return {key: Held(_digest(item), SOME_TIME_MS if item.expiry else -1) for key, item in found.items() if item}

@@ -26,6 +26,7 @@ from dynomite_mp.datastore.question import (
     Refused,
     Requests,
     Value,
+    batches_by_size,
     in_steps,
 )
 from dynomite_mp.datastore.redis.asking import (
@@ -42,6 +43,7 @@ from dynomite_mp.datastore.redis.asking import (
 from dynomite_mp.datastore.redis.hidden import visible
 from dynomite_mp.datastore.redis.joined_values import JOINED, joined
 from dynomite_mp.datastore.redis.script_journal import record_in
+from dynomite_mp.datastore.redis.stream_groups import groups_and_counters
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.databases import named, unaddressed
@@ -57,6 +59,7 @@ OLDEST: Final = (6, 2)
 """The first version whose SET accepts an absolute expiry."""
 CURSOR_BITS: Final = 64  # bits of the datastore's own cursor; the database number is above them
 CHUNK: Final = 5000
+UNMEASURED_BYTES: Final = 1 << 19  # assumed for a collection if the datastore refuses MEMORY USAGE
 GONE_MS: Final = -2
 ASSENTS: Final = (b"+", b"*", b"%")  # first bytes of OK, PONG, and the reply to HELLO in RESP2 and RESP3
 UNUSED_KEY: Final = b"\xffdyno:log:unused"
@@ -250,7 +253,7 @@ class Redis:
         replies = yield from ask_all([("EXISTS", key) for key in keys])
         return [bool(reply) if isinstance(reply, int) else None for reply in replies]
 
-    def states(self, keys: Sequence[bytes], with_lag: bool = False) -> Question[dict[bytes, Held]]:
+    def states(self, keys: Sequence[bytes], detail: int = 0) -> Question[dict[bytes, Held]]:
         replies = yield from ask_all([words for key in keys for words in ((b"TYPE", key), (b"PEXPIRETIME", key))])
         kinds, expiries = replies[::2], replies[1::2]
         if any(isinstance(reply, hiredis.ReplyError) for reply in expiries):
@@ -262,13 +265,10 @@ class Redis:
             for key, kind, expires_ms in zip(keys, kinds, expiries, strict=True)
             if expires_ms != GONE_MS and not isinstance(kind, hiredis.ReplyError)
         ]
-        values = yield from _values([(key, kind) for key, kind, _ in there])
-        held = [(key, kind, value) for (key, kind, _), value in zip(there, values, strict=True)]
-        beside = yield from _beside(held, with_lag)
-        states = {}
-        for (key, kind, expires_ms), value in zip(there, values, strict=True):
-            if value is not None:
-                states[key] = Held((yield from in_steps(value_digest(kind, value, beside.get(key)))), expires_ms)
+        sizes = yield from ask_all([_measuring(key, kind) for key, kind, _ in there])
+        states: dict[bytes, Held] = {}
+        for batch in batches_by_size(there, [size if isinstance(size, int) else UNMEASURED_BYTES for size in sizes]):
+            states |= yield from _states(batch, detail)
         return states
 
     def value(self, key: bytes) -> Question[Value | None]:
@@ -336,6 +336,22 @@ READ_WHOLE: Final[dict[bytes, tuple[bytes, ...]]] = {
     b"hash": (b"HGETALL",),
     b"stream": (b"XRANGE", b"-", b"+"),
 }
+
+
+def _measuring(key: bytes, kind: bytes) -> Words:
+    return (b"STRLEN", key) if kind == b"string" else (b"MEMORY", b"USAGE", key, b"SAMPLES", CHUNK)
+
+
+def _states(there: Sequence[tuple[bytes, bytes, int]], detail: int) -> Question[dict[bytes, Held]]:
+    """Read the values of all (key, type, expiry) at once, and keep only their digests."""
+    values = yield from _values([(key, kind) for key, kind, _ in there])
+    held = [(key, kind, value) for (key, kind, _), value in zip(there, values, strict=True)]
+    beside = yield from _beside(held, detail)
+    states = {}
+    for (key, kind, expires_ms), value in zip(there, values, strict=True):
+        if value is not None:
+            states[key] = Held((yield from in_steps(value_digest(kind, value, beside.get(key)))), expires_ms)
+    return states
 
 
 def _values(wanted: Sequence[tuple[bytes, bytes]]) -> Question[list[Any]]:
@@ -423,35 +439,15 @@ IN_PARTS: Final[dict[bytes, Callable[[bytes, int], Question[Any]]]] = {
 # ---- what reading a value whole does not show
 
 
-def _beside(held: Sequence[tuple[bytes, bytes, Any]], with_lag: bool = False) -> Question[dict[bytes, list[bytes]]]:
+def _beside(held: Sequence[tuple[bytes, bytes, Any]], detail: int = 0) -> Question[dict[bytes, list[bytes]]]:
     """Read the groups and counters of streams, and the field expiries of hashes. `held` has (key, type, value)."""
     streams = [key for key, kind, value in held if kind == b"stream" and value is not None]
     hashes = {key: value for key, kind, value in held if kind == b"hash" and value}
-    told = yield from ask_all([(b"XINFO", part, key) for key in streams for part in (b"GROUPS", b"STREAM")])
-    found: dict[bytes, list[bytes]] = {
-        key: [part for group in sorted(_group(row, with_lag) for row in rows) for part in group] + _counters(stream)
-        for key, rows, stream in zip(streams, told[::2], told[1::2], strict=True)
-        if isinstance(rows, list)
-    }
+    found = yield from groups_and_counters(streams, detail)
     if hashes and (yield from _fields_expire()):
         for key, value in hashes.items():
             found[key] = yield from _field_expiries(key, value[::2])
     return found
-
-
-def _counters(stream: Any) -> list[bytes]:
-    """Return the counters that do not follow from the entries, so that most streams have one digest on all servers."""
-    told = dict(zip(stream[::2], stream[1::2], strict=True)) if isinstance(stream, list) else {}
-    last_id, last_entry = told.get(b"last-generated-id", b"0-0"), told.get(b"last-entry")
-    if told.get(b"entries-added") not in (None, told.get(b"length")):
-        return [b"%d" % told[b"entries-added"], last_id]
-    return [] if last_id == (last_entry[0] if last_entry else b"0-0") else [last_id]
-
-
-def _group(row: Sequence[Any], with_lag: bool) -> tuple[bytes, ...]:
-    told = dict(zip(row[::2], row[1::2], strict=True))
-    lag = (b"%r" % told.get(b"lag"),) if with_lag else ()
-    return told[b"name"], told[b"last-delivered-id"], b"%d" % told[b"pending"], *lag
 
 
 def _fields_expire() -> Question[bool]:

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from dynomite_mp.backup.values import are_equal
-from dynomite_mp.datastore import probe
-from dynomite_mp.datastore.question import DatastoreLoading, DatastoreUnreachable, Refused, Value
-from dynomite_mp.datastore.redis import joined_values
+from dynomite_mp.datastore import probe, question
+from dynomite_mp.datastore.question import DatastoreLoading, DatastoreUnreachable, Detail, Refused, Value
+from dynomite_mp.datastore.redis import joined_values, stream_groups
 from dynomite_mp.datastore.redis.dialect import CHUNK, NEEDED_COMMANDS, Redis
 from dynomite_mp.datastore.redis.older_streams import for_redis_6
 from dynomite_mp.protocol.redis.plain_values import plain_value
@@ -380,3 +380,34 @@ def test_a_streams_digest_covers_its_last_generated_id(link: Link, redis: Redis,
     before = link.ask(redis.states([b"s"]))
     link.call("XSETID", "s", "7-1")
     assert link.ask(redis.states([b"s"])) != before
+
+
+def test_a_streams_digest_covers_the_ids_and_consumers_of_pending_entries(link: Link, redis: Redis, monkeypatch):
+    monkeypatch.setattr(stream_groups, "PENDING_ROWS", 1)
+    claims = {b"s": "a 0 2", b"time": "a 0 2 TIME 5 RETRYCOUNT 9", b"id": "a 0 3", b"consumer": "b 0 2"}
+    for key, claim in claims.items():
+        for number in (1, 2, 3):
+            link.call("XADD", key, number, "field", "value")
+        link.call("XGROUP", "CREATE", key, "group", "$")
+        for words in ("a 0 1", claim):
+            link.call("XCLAIM", key, "group", *words.split(), "FORCE")
+    held = link.ask(redis.states(list(claims), Detail.PENDING))
+    assert held[b"s"] == held[b"time"] and len(set(held.values())) == 3
+    assert len(set(link.ask(redis.states(list(claims), Detail.LAG)).values())) == 1
+
+
+@pytest.mark.parametrize("command", ["SET", "RPUSH"])
+def test_digests_read_a_limited_number_of_bytes_at_once(link: Link, redis: Redis, monkeypatch, command: str):
+    keys = [b"%d" % number for number in range(9)]
+    for key in keys:
+        link.call(command, key, key * 10_000)
+    expected, replies, read = link.ask(redis.states(keys)), link.replies, []
+
+    def recorded(data, count):
+        read.append(len(str(found := replies(data, count))))
+        return found
+
+    monkeypatch.setattr(link, "replies", recorded)
+    monkeypatch.setattr(question, "BATCH_BYTES", 30_000)
+    assert link.ask(redis.states(keys)) == expected
+    assert 20_000 < max(read) < 31_000

@@ -20,10 +20,19 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from dynomite_mp.datastore.question import Detail
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import LEAVES, Descent, HashTree, KeyState, differing_keys
 from dynomite_mp.workers.calls.peer_calls import UnknownVerbError
-from dynomite_mp.workers.replication.repair.key_repair import Asker, Found, KeyRepair, Peer, Repair, lag_argument, parts
+from dynomite_mp.workers.replication.repair.key_repair import (
+    Asker,
+    Found,
+    KeyRepair,
+    Peer,
+    Repair,
+    detail_argument,
+    parts,
+)
 from dynomite_mp.workers.replication.repair.key_trees import PAGE_ROWS, KeyTrees
 
 SETTLE_S: Final = 0.5
@@ -61,18 +70,19 @@ class Comparison:
         self._keys = KeyRepair(local, peers, trees, calls, token_of, repair, settle_s=SETTLE_S, known_stale=known_stale)
         self._compared = [peer.address for peer in peers] if compared is None else list(compared)
         self._databases: dict[str, int] = {}  # by peer: how many both nodes serve
-        self._with_lag = False  # in the trees
+        self._datacenter = local.place[0]
+        self._detail = Detail.BASIC  # in the trees
         self.found = self._keys.found
         self.found.peers = len(self._compared)
 
     async def run(self) -> Found:
-        self._with_lag = await self._have_own_version(self._compared_peers())
+        self._detail = await self._common_detail(self._compared_peers())
         leaves = await self._differing_leaves()
         for part in self._passes(leaves):
             suspects = await self._suspects(part)
             if suspects:  # ask only now: a replica may have come back meanwhile, and may know of others
                 await asyncio.gather(*(self._ask_for_stale(address) for address in list(self._keys.peers)))
-                self._keys.with_lag = await self._have_own_version(self._keys.peers)
+                self._keys.detail = await self._common_detail(self._keys.peers)
             for some in parts(suspects, KEYS_AT_ONCE):
                 await self._keys.run(some)
         for address in self._compared_peers():
@@ -80,11 +90,13 @@ class Comparison:
         self.found.peers_done = len(self._compared_peers())
         return self.found
 
-    async def _have_own_version(self, addresses: Iterable[str]) -> bool:
-        """Tell whether these peers' datastores have the version of the local one. A peer that fails is left out."""
+    async def _common_detail(self, peers: Mapping[str, Peer]) -> Detail:
+        """Return the most detail that replication keeps equal at these peers. A peer that fails is left out."""
         own = await self._trees.datastore_version()
-        versions = await asyncio.gather(*(self._keys.attempt(one, self._version_at(one)) for one in addresses))
-        return all(version in (own, None) for version in versions)
+        versions = await asyncio.gather(*(self._keys.attempt(one, self._version_at(one)) for one in peers))
+        if any(version not in (own, None) for version in versions):
+            return Detail.BASIC
+        return Detail.PENDING if all(peer.place[0] == self._datacenter for peer in peers.values()) else Detail.LAG
 
     async def _version_at(self, address: str) -> bytes:
         with contextlib.suppress(UnknownVerbError):
@@ -113,8 +125,8 @@ class Comparison:
     async def _differing_leaves(self) -> dict[str, list[int]]:
         """Return the differing leaves by peer. This node and its peers build their trees at the same time."""
         wanted = {address: peer.ranges for address, peer in self._compared_peers().items()}
-        growing = asyncio.ensure_future(self._trees.grow(wanted, self._rate, self._with_lag))
-        options = self._rate, *lag_argument(self._with_lag)
+        growing = asyncio.ensure_future(self._trees.grow(wanted, self._rate, self._detail))
+        options = self._rate, *detail_argument(self._detail)
         roots = {
             address: asyncio.ensure_future(
                 self._keys.call(address, "digest", self._name, [list(pair) for pair in peer.ranges.pairs], *options)
@@ -164,7 +176,7 @@ class Comparison:
         theirs = {address: asyncio.ensure_future(self._rows(address, own)) for address, own in leaves.items()}
         wanted = {address: (self._keys.peers[address].ranges, frozenset(own)) for address, own in leaves.items()}
         try:
-            ours = await self._trees.in_leaves(wanted, self._rate, self._with_lag)
+            ours = await self._trees.in_leaves(wanted, self._rate, self._detail)
         except DynomiteError:
             for asked in theirs.values():
                 asked.cancel()

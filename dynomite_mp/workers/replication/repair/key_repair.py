@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 
 import msgpack  # type: ignore[import-untyped]
 
+from dynomite_mp.datastore.question import Detail
 from dynomite_mp.errors import DynomiteError
 from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges, are_equal, judge
 from dynomite_mp.workers.calls.peer_calls import NetflixNodeError, UnknownVerbError
@@ -101,8 +102,7 @@ class KeyRepair:
         self._repair = repair
         self._settle_s = settle_s
         self.known_stale = set(known_stale)
-        self.with_lag = False
-        """Digests include the lag of consumer groups."""
+        self.detail = Detail.BASIC
         self.found = Found()
 
     async def run(self, suspects: Sequence[bytes]) -> None:
@@ -190,9 +190,9 @@ class KeyRepair:
         found: dict[bytes, KeyState] = {}
         for part in parts([key for key in keys if self._token_of(key) in replica.ranges], KEYS_PER_CALL):
             if replica is self._local:
-                rows = await self._trees.key_states(part, self.with_lag)
+                rows = await self._trees.key_states(part, self.detail)
             else:
-                asked = self.call(replica.address, "key_looks", part, *lag_argument(self.with_lag))
+                asked = self.call(replica.address, "key_looks", part, *detail_argument(self.detail))
                 rows = await self.attempt(replica.address, asked)
             if rows is None:
                 break
@@ -235,9 +235,9 @@ class KeyRepair:
             return None
 
 
-def lag_argument(with_lag: bool) -> tuple[bool, ...]:
+def detail_argument(detail: int) -> tuple[int, ...]:
     """Return the last argument of `digest` and `key_looks`. Releases up to 0.3.0 accept none."""
-    return (True,) if with_lag else ()
+    return (int(detail),) if detail else ()
 
 
 def parts(items: Sequence[Any], size: int) -> Iterator[list[Any]]:

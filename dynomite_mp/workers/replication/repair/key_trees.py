@@ -4,7 +4,7 @@
                  --call digest_nodes(tree, ...)----> its nodes, level by level
                  --call keys_of_bucket(tree, ...)--> one more scan: keys, digests and expiries in the leaves that differ
                  --call key_states(keys)-----------> the same for single keys; earlier releases also ask `key_looks`
-                 --call datastore_version()--------> whether digests can include the lag of consumer groups
+                 --call datastore_version()--------> decides what digests cover of consumer groups
                  --call lagging()------------------> the datacenters for which this node has a long backlog of writes
 
 Not here: comparing the trees (comparison.py).
@@ -21,12 +21,14 @@ from typing import Any, Final
 
 from dynomite_mp.errors import StoreError
 from dynomite_mp.replication.repair.comparison import EVICTED_MS, HashTree, KeyState, TokenRanges, leaf_of
+from dynomite_mp.workers.calls.peer_calls import CONNECT_MS
 from dynomite_mp.workers.replication.store_client import StoreClient
 
 BATCH: Final = 200
 SCAN_KEYS: Final = 500
 PAGE_ROWS: Final = 1000
 TREES_MAX: Final = 16
+POLL_S: Final = 0.2
 BEING_FILLED: Final = "the datastore of this node is still being filled"
 
 Row = list[Any]
@@ -55,7 +57,7 @@ class KnownTree:
     ranges: TokenRanges
     tree: HashTree
     rate: int
-    with_lag: bool
+    detail: int
     rows: list[Row] = field(default_factory=list)
 
 
@@ -99,13 +101,20 @@ class KeyTrees:
 
     @contextlib.asynccontextmanager
     async def _store(self) -> AsyncIterator[StoreClient]:
-        """Connect to the datastore. Raise StoreError if it is incomplete: its missing keys would look deleted."""
+        """Connect to the datastore. If it is incomplete, wait for it as long as for an unreachable replica.
+
+        Raise StoreError if it stays incomplete: its missing keys would look deleted.
+        """
+        now = asyncio.get_running_loop().time
+        end_s = now() + CONNECT_MS / 1000
         with contextlib.closing(self._connect()) as store:
-            if not self._is_whole(await store.ask(store.dialect.identity())):
-                raise StoreError(BEING_FILLED)
+            while not self._is_whole(await store.ask(store.dialect.identity())):
+                if now() >= end_s:
+                    raise StoreError(BEING_FILLED)
+                await asyncio.sleep(POLL_S)
             yield store
 
-    async def grow(self, wanted: Mapping[str, TokenRanges], rate: int, with_lag: bool) -> dict[str, HashTree]:
+    async def grow(self, wanted: Mapping[str, TokenRanges], rate: int, detail: int) -> dict[str, HashTree]:
         """Build one tree for each set of ranges, in a single scan."""
         trees = {name: HashTree() for name in wanted}
 
@@ -117,11 +126,11 @@ class KeyTrees:
                 if token in ranges:
                     trees[name].add(token, key, state)
 
-        await self._scan(takes, take, rate, with_lag)
+        await self._scan(takes, take, rate, detail)
         return trees
 
     async def in_leaves(
-        self, wanted: Mapping[str, tuple[TokenRanges, frozenset[int]]], rate: int, with_lag: bool
+        self, wanted: Mapping[str, tuple[TokenRanges, frozenset[int]]], rate: int, detail: int
     ) -> dict[str, dict[bytes, KeyState]]:
         """Return the keys in the given leaves of each set of ranges, from a single scan."""
         found: dict[str, dict[bytes, KeyState]] = {name: {} for name in wanted}
@@ -135,11 +144,11 @@ class KeyTrees:
                 if leaf_of(token) in leaves and token in ranges:
                     found[name][key] = state
 
-        await self._scan(takes, take, rate, with_lag)
+        await self._scan(takes, take, rate, detail)
         return found
 
     async def _scan(
-        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, with_lag: bool
+        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, detail: int
     ) -> None:
         """Call `take` for every key whose token `takes` accepts. A key may come twice if the datastore rehashes."""
         pace = Pace(rate)
@@ -151,7 +160,7 @@ class KeyTrees:
                 keys = list(tokens)
                 for start in range(0, len(keys), BATCH):
                     batch = keys[start : start + BATCH]
-                    for key, held in (await store.ask(store.dialect.states(batch, with_lag))).items():
+                    for key, held in (await store.ask(store.dialect.states(batch, detail))).items():
                         take(key, tokens[key], KeyState(*held))
                     self.keys_read += len(batch)
                     await pace.spent(len(batch))
@@ -159,12 +168,12 @@ class KeyTrees:
                     return
                 await asyncio.sleep(0)
 
-    async def states(self, keys: Sequence[bytes], with_lag: bool = False) -> dict[bytes, KeyState]:
+    async def states(self, keys: Sequence[bytes], detail: int = 0) -> dict[bytes, KeyState]:
         """Return the current state of these keys, including absent ones."""
         found: dict[bytes, KeyState] = {}
         async with self._store() as store:
             for start in range(0, len(keys), BATCH):
-                held = await store.ask(store.dialect.states(keys[start : start + BATCH], with_lag))
+                held = await store.ask(store.dialect.states(keys[start : start + BATCH], detail))
                 found |= {key: KeyState(*state) for key, state in held.items()}
             absent = KeyState()
             if len(found) < len(keys) and await store.ask(store.dialect.evicts()):
@@ -177,11 +186,11 @@ class KeyTrees:
         async with self._store() as store:
             return await store.ask(store.dialect.version())
 
-    async def digest(self, tree: str, pairs: Iterable[Sequence[int]], rate: int, with_lag: bool = False) -> Row:
+    async def digest(self, tree: str, pairs: Iterable[Sequence[int]], rate: int, detail: int = 0) -> Row:
         ranges = TokenRanges.plain(pairs)
-        grown = (await self.grow({tree: ranges}, rate, with_lag))[tree]
+        grown = (await self.grow({tree: ranges}, rate, detail))[tree]
         self._known.pop(tree, None)
-        self._known[tree] = KnownTree(ranges, grown, rate, with_lag)
+        self._known[tree] = KnownTree(ranges, grown, rate, detail)
         while len(self._known) > TREES_MAX:
             self._known.pop(next(iter(self._known)))
         return [grown.root, grown.keys, self.databases]
@@ -193,13 +202,13 @@ class KeyTrees:
         """Return a page of the keys in these leaves, from row `start`. Row 0 scans again. The last page is short."""
         known = self._tree(tree)
         if start == 0:
-            held = await self.in_leaves({tree: (known.ranges, frozenset(leaves))}, known.rate, known.with_lag)
+            held = await self.in_leaves({tree: (known.ranges, frozenset(leaves))}, known.rate, known.detail)
             known.rows = [[key, state.digest, state.expires_ms] for key, state in held[tree].items()]
         return known.rows[start : start + PAGE_ROWS]
 
-    async def key_states(self, keys: Sequence[bytes], with_lag: bool = False) -> list[Row]:
+    async def key_states(self, keys: Sequence[bytes], detail: int = 0) -> list[Row]:
         """Return each key's digest and expiry. Earlier releases expect a timestamp behind them, where 0 is none."""
-        held = await self.states(keys, with_lag)
+        held = await self.states(keys, detail)
         return [[held[key].digest, held[key].expires_ms, 0] for key in keys]
 
     async def forget(self, tree: str) -> None:

@@ -37,7 +37,7 @@ class DictTrees(KeyTrees):
         self.on_look: Callable[[int], None] = lambda look: None
 
     async def _scan(
-        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, with_lag: bool
+        self, takes: Callable[[int], bool], take: Callable[[bytes, int, KeyState], None], rate: int, detail: int
     ) -> None:
         for key, state in self.held.items():
             if takes(token_of(key)):
@@ -46,7 +46,7 @@ class DictTrees(KeyTrees):
     async def datastore_version(self) -> bytes:
         return b"1"
 
-    async def states(self, keys: Sequence[bytes], with_lag: bool = False) -> dict[bytes, KeyState]:
+    async def states(self, keys: Sequence[bytes], detail: int = 0) -> dict[bytes, KeyState]:
         self.looks += 1
         self.on_look(self.looks)
         return {key: self.held.get(key, KeyState()) for key in keys}

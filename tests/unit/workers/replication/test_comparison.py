@@ -8,10 +8,12 @@ import pytest
 
 from dynomite_mp.compat.fanout.incomplete_logs import stale_replicas
 from dynomite_mp.config.reading import Address
+from dynomite_mp.datastore.question import Detail
 from dynomite_mp.errors import StoreError
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.replication.repair.comparison import EVICTED_MS, KeyState, TokenRanges
 from dynomite_mp.workers.base import DatastoreAddress
+from dynomite_mp.workers.replication.repair import key_trees
 from dynomite_mp.workers.replication.repair.key_repair import OWN
 from dynomite_mp.workers.replication.repair.key_trees import KeyTrees
 from dynomite_mp.workers.replication.store_client import StoreClient
@@ -217,7 +219,7 @@ def test_ranges_survive_the_message() -> None:
     assert TokenRanges.plain([[9, 2**32 - 1], [0, 5]]) == ranges
 
 
-async def test_a_datastore_that_is_still_to_be_filled_is_not_compared(tmp_path: Path) -> None:
+async def test_a_datastore_that_is_still_to_be_filled_is_not_compared(tmp_path: Path, monkeypatch) -> None:
     """Its node remembers writes that it has lost: it would win with a key that it does not have."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -228,6 +230,7 @@ async def test_a_datastore_that_is_still_to_be_filled_is_not_compared(tmp_path: 
     path = str(tmp_path / "store")
     server = await asyncio.start_unix_server(serve, path)
     whole = [b"first"]
+    monkeypatch.setattr(key_trees, "CONNECT_MS", 0)
     address = DatastoreAddress(Address("", 0, path), managed=True)
     trees = KeyTrees(lambda: StoreClient(address, REDIS), token_of, is_whole=lambda identity: identity in whole)
     for asked in (trees.states([b"k"]), trees.digest("t", [(0, 9)], 0)):
@@ -235,4 +238,22 @@ async def test_a_datastore_that_is_still_to_be_filled_is_not_compared(tmp_path: 
             await asked
     whole.append(b"second")
     assert await trees.states([]) == {}
+    monkeypatch.undo()
+    monkeypatch.setattr(key_trees, "POLL_S", 0)
+    catching_up = [False, False, True]
+    trees = KeyTrees(lambda: StoreClient(address, REDIS), token_of, is_whole=lambda _: catching_up.pop(0))
+    assert await trees.states([]) == {} and not catching_up
     server.close()
+
+
+@pytest.mark.parametrize(("third", "detail"), [("dc1", Detail.PENDING), ("dc2", Detail.LAG)])
+def test_pending_entries_are_compared_only_within_a_datacenter(monkeypatch, third: str, detail: Detail) -> None:
+    cluster, asked = Cluster(monkeypatch, third), set()
+
+    async def scan(_takes, _take, _rate, detail):
+        asked.add(detail)
+
+    for trees in cluster.trees.values():
+        monkeypatch.setattr(trees, "_scan", scan)
+    cluster.run()
+    assert asked == {detail}
