@@ -74,7 +74,7 @@ class ItemConflicts:
     """See datastore.interface.Conflicts. The fields describe the writes of the leader's side."""
 
     def __init__(self) -> None:
-        self._outlives_flush = False
+        self._outlives_flush, self._now_us = False, 0
         self._reset()
 
     def _reset(self) -> None:
@@ -135,6 +135,10 @@ class ItemConflicts:
             self._add, instead = without_increment(command) if self._is_added else (b"", b"")
             self._before_add += [(timestamp, (REPLAY, database, keys, instead, b"", 0))] if instead else []
 
+    def _is_expired(self, words: Words, timestamp: int) -> bool:
+        """After a step back, timestamps are ahead of the wall clock. Deadlines are not, so the present is a bound."""
+        return _expires_by(words, min(timestamp, self._now_us))
+
     def _precedes_add(self, timestamp: int) -> bool:
         return bool(self._add) and self._replaced <= timestamp < self._stored
 
@@ -142,11 +146,11 @@ class ItemConflicts:
         """Tell whether the write leaves the other side without an item at the time of this side's add."""
         if is_miss(write):
             return not self._is_added
-        if words[0] == b"mc:delete" or _expires_by(words, timestamp):
+        if words[0] == b"mc:delete" or self._is_expired(words, timestamp):
             return True
         # The other side may renew its item. If both sides have added it, the increments must then count.
         is_whole = words[0] not in MARKS and not repetition_in(write) and write[KIND] != CREATE
-        return (is_whole or self._sender_expires or not self._is_added) and _expires_by(words, self._stored)
+        return (is_whole or self._sender_expires or not self._is_added) and self._is_expired(words, self._stored)
 
     def _restore_add(self, timestamp: int, database: int, keys: tuple[bytes, ...]) -> list[Write]:
         """Return the writes that undo what earlier writes of the other side have done to the added item."""
@@ -170,7 +174,7 @@ class ItemConflicts:
         if not (self._is_added and timestamp < self._stored and increment) or words[0] in MARKS:
             return False
         is_doubtful = increment.startswith(APPENDING_START) and self._sender_stored == NEVER
-        return is_doubtful or _expires_by(words, self._stored)
+        return is_doubtful or self._is_expired(words, self._stored)
 
     def _outdates_sender(self, change: Words) -> bool:
         """Tell whether the sender's item misses a value, stale mark or expiry of this side, even after the change."""
@@ -234,7 +238,7 @@ class ItemConflicts:
     def merge(self, timestamp: int, write: Write, deadline: int, now_ms: int) -> list[Write] | None:
         if write[KIND] in (EXPECT, REPLAY, CHECKPOINT) or self._replaced > timestamp:
             return []
-        words, increment = words_in(write[COMMAND]), repetition_in(write)
+        words, increment, self._now_us = words_in(write[COMMAND]), repetition_in(write), 1000 * now_ms
         return self._renewed(timestamp, write, words, increment) + self._merge(timestamp, write, words, increment)
 
     def _renewed(self, timestamp: int, write: Write, words: Words, increment: bytes) -> list[Write]:
@@ -244,7 +248,7 @@ class ItemConflicts:
         elif self._extends_former_item(timestamp, words, increment):
             if not increment.startswith(APPENDING_START) and len(self._expiring) < REPEATED_MOST:
                 self._expiring.append((MODIFY, 0, write[KEYS], increment, NO_COPY, 0))
-        elif self._is_added and _changes_expiry(words) and not _expires_by(words, max(timestamp, self._stored)):
+        elif self._is_added and _changes_expiry(words) and not self._is_expired(words, max(timestamp, self._stored)):
             renewed, self._expiring = self._expiring, []
             self._has_earlier_increment |= bool(renewed)
             return renewed
@@ -269,8 +273,8 @@ class ItemConflicts:
         if is_miss(write):  # a repeated mark would find no item
             self.outdate(timestamp, write)
             return [(kind, database, keys, command, NO_COPY, 0)]
-        has_item = kind == CREATE and self._is_stored and not (self._is_deleted or _expires_by(words, self._stored))
-        if has_item and (instead := without_increment(command)[1]):
+        has_item = kind == CREATE and self._is_stored and not self._is_deleted
+        if has_item and not self._is_expired(words, self._stored) and (instead := without_increment(command)[1]):
             self._has_earlier_increment |= timestamp < self._stored
             return [(MODIFY, database, keys, instead, b"", 0)]
         if kind == CREATE and self._is_added:  # the leader's item may have expired

@@ -174,7 +174,8 @@ def _compare(
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
     takes = max((mark.clock for mark in unseen), default=0) > latest
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)])
-    deletes = page.is_whole is not None and (replaced > overwritten if takes else overwritten > replaced)
+    known = max((mark.overwritten for mark in (theirs if takes else ours).writes.values()), default=0)  # to the winner
+    deletes = page.is_whole is not None and (replaced > known if takes else overwritten > max(replaced, known))
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes)
 
 
