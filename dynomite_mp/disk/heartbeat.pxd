@@ -8,7 +8,8 @@ from dynomite_mp.protocol.buffer cimport Buf
 
 @cython.final
 cdef class Heartbeat:
-    cdef PyThread_type_lock lock    # guards the other fields
+    cdef public long long repeated_us
+    cdef PyThread_type_lock lock    # guards the fields below
     cdef Buf fds
     cdef uint64_t intervals         # that have begun in this turn
     cdef bint has_sent

@@ -5,6 +5,8 @@ from typing import final
 class Heartbeat:
     """Sends all notices, so that those of two threads do not mix. It lives as long as the process."""
 
+    repeated_us: int
+    """The CPU time of the server's thread that counts as that of scripts."""
     def set_listeners(self, fds: Iterable[int]) -> None:
         """Set the non-blocking sockets. A socket must be removed before it is closed."""
     def send(self, line: bytes) -> None: ...

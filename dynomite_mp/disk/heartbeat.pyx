@@ -7,6 +7,7 @@ Invariant: a heartbeat shows that CPU time was spent outside a long script. So t
 stopped process or a hung disk. Any other endless loop gets heartbeats for BEATS_MOST intervals.
 The store's work in a script's pauses counts too, until the script itself has used `script_cpu_us`. The time
 that the helper Valkey spends on loading keys is the store's work, because the script would not need it in Redis.
+The time that the store spends on a call that a script repeats is the script's.
 """
 
 cimport cython
@@ -99,8 +100,8 @@ cdef class Heartbeat:
                 own_before_us, bench_before_us, before_us, scripts_before = own_us, bench_us, now_us, counters.scripts
                 if pread(scripts_fd, &counters, sizeof(counters), 0) <= 0:
                     continue
-                own_us = clock_us(server) + clock_us(writer) + counters.loading_ns // 1000
-                bench_us = clock_us(bench) - counters.loading_ns // 1000
+                own_us = clock_us(server) + clock_us(writer) + counters.loading_ns // 1000 - self.repeated_us
+                bench_us = clock_us(bench) - counters.loading_ns // 1000 + self.repeated_us
                 now_us, work_us = clock_us(CLOCK_MONOTONIC), own_us - own_before_us
                 if not (counters.scripts & 1 and counters.scripts == scripts_before):
                     script_began_us, work_us = bench_us, work_us + bench_us - bench_before_us

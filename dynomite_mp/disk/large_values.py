@@ -12,6 +12,8 @@ Invariant: an endless script makes no progress, because only the stored values t
 
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from dynomite_mp.datastore.disk_notices import notice
@@ -30,6 +32,7 @@ class LargeValues:
         self._bench = bench
         self._listeners: set[int] = set()
         self._heartbeat = Heartbeat()
+        self._is_repeating = False
         self._due_s = 0.0  # of the next notice of progress; 0 before the turn's first step
 
     def start_heartbeat(self, writer_thread: int) -> None:
@@ -46,7 +49,19 @@ class LargeValues:
         self._listeners.discard(session.fd)
         self._heartbeat.set_listeners(self._listeners)
 
+    @contextmanager
+    def repeating(self) -> Iterator[None]:
+        """Count the block as a script's own work, because a loop could repeat it for ever."""
+        self._is_repeating, began_ns = True, time.thread_time_ns()
+        try:
+            yield
+        finally:
+            self._is_repeating = False
+            self._heartbeat.repeated_us += (time.thread_time_ns() - began_ns) // 1000
+
     def note(self, size_bytes: int) -> None:
+        if self._is_repeating:
+            return
         if size_bytes > LARGE_BYTES:
             self._heartbeat.send(notice(size_bytes))
         elif (now_s := time.monotonic()) > self._due_s and (size_bytes > 0 or not self._bench.is_paused):

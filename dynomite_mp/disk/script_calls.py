@@ -44,12 +44,23 @@ class ScriptCalls:
     ) -> None:
         self._records = records
         self._calls: Counter[Name] = Counter()  # on large hashes, in the turn of `_calls_ms`
+        self._keyless: set[int] = set()  # the hashes of the calls without keys, in that turn
         self._calls_ms = 0
         self._loans = loans
         self._queries = queries
         self._unserved = unserved
 
     def __call__(self, database: int, keys: list[bytes], words: list[bytes]) -> bytes | None:
+        if self._calls_ms != self._records.now_ms:
+            self._calls_ms, self._calls, self._keyless = self._records.now_ms, Counter(), set()
+        if not keys and words[0] != WRITE:
+            if (call := hash((database, *words))) in self._keyless:
+                with self._loans.large_values.repeating():
+                    return self._answer(database, keys, words)
+            self._keyless.add(call)
+        return self._answer(database, keys, words)
+
+    def _answer(self, database: int, keys: list[bytes], words: list[bytes]) -> bytes | None:
         if words[0] == WRITE:  # the server has allowed the write that it was asked about
             return self._on_records(database, words[1:])
         if words[0].lower() == b"msetex" and len(words) > 2:  # the module API finds none of its keys
@@ -72,8 +83,6 @@ class ScriptCalls:
     def _stays_stored(self, name: Name) -> bool:
         if self._loans.is_lent(name) or (fields := self._loans.stored_fields(name)) < LARGE_HASH_FIELDS:
             return False
-        if self._calls_ms != self._records.now_ms:
-            self._calls_ms, self._calls = self._records.now_ms, Counter()
         self._calls[name] += 1
         return self._calls[name] * FIELDS_PER_CALL <= fields
 

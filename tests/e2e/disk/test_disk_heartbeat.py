@@ -71,6 +71,22 @@ def test_loading_keys_uses_none_of_a_scripts_cpu_time(tmp_path):
     assert len(notices_during(store, lambda client: client.call("EVAL", PAUSING, 0))) > 2
 
 
+COSTLY_SCANS = """
+from dynomite_mp.disk import large_values, listing
+large_values.SCRIPT_CPU_US = 20_000
+scan = listing.Listing.scan
+listing.Listing.scan = lambda self, *rest: sum(range(500_000)) and scan(self, *rest)
+"""
+
+
+@pytest.mark.parametrize("cursor", ["0", "n"])
+def test_a_scan_in_a_script_has_heartbeats_only_while_its_cursor_advances(tmp_path, cursor):
+    store = DiskStore("lmdb", tmp_path)
+    store.preamble = COSTLY_SCANS if cursor == "0" else COSTLY_SCANS.replace("20_000", "300_000")
+    script = f"for n = 1, 200 do redis.call('SCAN', {cursor}) end"
+    assert (len(notices_during(store, lambda client: client.call("EVAL", script, 0))) > 2) == (cursor == "n")
+
+
 def test_a_stopped_workbench_has_none(tmp_path):
     def ask(client):
         (workbench,) = psutil.Process(store.child.process.pid).children()
