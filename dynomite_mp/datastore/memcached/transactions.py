@@ -73,7 +73,7 @@ class Transactions:
             raise trouble(reply if counter.startswith((b"VA ", b"NF")) else counter, "use memcached 1.6.10 or later")
         count, item = _count_in(counter), item_in(reply, 0)
         self._count = FIRST_COUNT if count is None else count
-        self._record = None if count is None or item is None else item.value[: item.flags]
+        self._record = None if count is None or item is None else item.value[: item.flags] or None
         return InterruptedRecord(self._record) if self._record and self._count % 2 else self._record
 
     def read(self, commands: Sequence[bytes]) -> Job[list[bytes]]:
@@ -108,6 +108,10 @@ class Transactions:
 
     def _write(self, commands: Sequence[bytes], record: bytes | None, is_last: bool) -> Job[list[bytes]]:
         self._record = record or self._record
+        if record and self.writers is not None:  # a write in the same pipeline could take the room of a refused record
+            yield from self._write((), None, False)
+            yield from self._store_record(record)
+            record = None
         begin = 1 + self._count % 2
         head = [self._add[begin], self._put_record(record)] if record else [self._add[begin]]
         payload = b"".join((*head, *commands, self._add[is_last]))
@@ -132,21 +136,32 @@ class Transactions:
 
     def _put_record(self, record: bytes) -> bytes:
         """Return the command that stores the padded record. The item's flags are the record's length."""
-        size_bytes = len(record)
-        padded_bytes = RECORD_SIZES[bisect_left(RECORD_SIZES, min(size_bytes, RECORD_SIZES[-1]))]
+        return self._put_padded(record, RECORD_SIZES[bisect_left(RECORD_SIZES, min(len(record), RECORD_SIZES[-1]))])
+
+    def _put_padded(self, record: bytes, padded_bytes: int) -> bytes:
         padded = record.ljust(min(padded_bytes, self.padded_bytes_most))
-        return b"ms %b %d F%d b\r\n%b\r\n" % (self._record_key_in_line, len(padded), size_bytes, padded)
+        return b"ms %b %d F%d b\r\n%b\r\n" % (self._record_key_in_line, len(padded), len(record), padded)
+
+    def _store_record(self, record: bytes) -> Job[None]:
+        """Store it in any size class that has room, which with `-M` may be only the room of the old record.
+
+        If the record needs more, an empty one keeps that room for the next transaction."""
+        removal = line_of(b"md", self._record_key)
+        tries = [(record, size_bytes) for size_bytes in RECORD_SIZES if size_bytes >= len(record)] or [(record, 0)]
+        for content, size_bytes in tries + [(b"", size_bytes) for size_bytes in RECORD_SIZES]:
+            _, reply = yield Exchange(removal + self._put_padded(content, size_bytes), 2)
+            if reply.startswith(b"HD"):
+                return
 
     def _store_position(self) -> Job[None]:
-        """Store both items again. A record that memcached refuses costs only a full sync after the next restart."""
+        """Store both items again."""
         if self._record is None:
             return
         if (yield from self.flushes.has_foreign()):
             yield Exchange(line_of(b"md", self._counter_key), 1)
             raise DatastoreTrouble("another client has flushed memcached, so this replica needs a full sync")
-        (reply,) = yield Exchange(self._put_record(self._record), 1)
-        removal = b"" if reply.startswith(b"HD") else line_of(b"md", self._record_key)
-        yield Exchange(removal + _put(self._counter_key, b"%d" % self._count), 2 if removal else 1)
+        yield from self._store_record(self._record)
+        yield Exchange(_put(self._counter_key, b"%d" % self._count), 1)
 
 
 def _put(key: bytes, value: bytes) -> bytes:

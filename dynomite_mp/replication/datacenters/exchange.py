@@ -495,5 +495,6 @@ class Peering:
             seqs.append(self._positions.last_seen(place, seen) if seen and is_known else 0)
             reachable += [] if self.catch_up.is_absent(place) else seqs[-1:]
         are_true = not self.catch_up.forks or all(map(self.catch_up.has_supplied, self.shippers))  # their vectors
-        self.keep_from = min(seqs) + 1 if are_true and min(seqs) >= self._copy.log.first else 0
+        are_done = self.is_settled  # a catch-up needs the table of changed keys, which a trim would delete
+        self.keep_from = min(seqs) + 1 if are_true and are_done and min(seqs) >= self._copy.log.first else 0
         self.history.forget(min(reachable, default=min(seqs)))

@@ -23,6 +23,7 @@ from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
 
 PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
 PAGE_BYTES_MOST = 4 * PAGE_BYTES  # of the values in the datastore's memory
+INDEXED_BYTES = 64 << 10  # of the log, between two turns of the clients
 
 
 @dataclass(slots=True)
@@ -75,7 +76,7 @@ class Supplier:
         jumps, remote = env.clock_jumps, positions.remote[fetch.place].shard
         yield from copy.datastore.pause()
         cursor, found = scan.cursor, dict[bytes, Marks]()
-        if any(copy.log.index(copy.log.last) for _ in range(2)):  # otherwise an empty page shows the progress
+        if any(copy.log.index(copy.log.last, INDEXED_BYTES) for _ in range(2)):  # else an empty page shows the progress
             cursor, found = yield from self._small_page(scan)
         keys = [] if fetch.which == Keys.EXPIRING else list(found)
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms())

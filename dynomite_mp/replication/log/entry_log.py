@@ -364,7 +364,7 @@ class EntryLog:
 
     # ---- the table of changed keys
 
-    def index(self, until: int) -> bool:
+    def index(self, until: int, size_bytes: int = READ_BYTES) -> bool:
         """Add the keys of a few more entries to the table. Return whether it has all up to `until`."""
         changes = self.changes
         if until < self.first:
@@ -374,7 +374,8 @@ class EntryLog:
         elif changes.size_bytes > self._table_bytes:
             log.error("the table of changed keys exceeds hint_log_bytes_max, and starts anew")
             changes.reset(changes.span.through)
-        if changes.span.through < until and (page := [entry_of(one) for one in self.read(changes.span.through + 1)]):
+        packed = self.read(changes.span.through + 1, size_bytes) if changes.span.through < until else []
+        if page := [entry_of(one) for one in packed]:
             span, rows = changes.span, changes.rows_of(page)
             rows = self._with_marks(page, rows) if page[-1].clock else rows
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries

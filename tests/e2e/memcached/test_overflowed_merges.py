@@ -117,3 +117,17 @@ def test_rolling_restarts_in_both_datacenters_keep_their_backlogs():
             wait_for(lambda node=node, syncs=syncs: node.log().count("the sync is complete") > syncs, 30, "the sync")
         stage.cuts.heal()
         wait_for(lambda: not wrong_items(cluster, cases), 30, "the merge")
+
+
+@pytest.mark.slow
+def test_an_empty_datacenter_gets_the_items_of_a_long_log():
+    """The source needs several seconds to index its log, and must keep that index meanwhile."""
+    with running_cluster(TWO, data_store="memcache", peer_silence_ms=2000) as cluster:
+        emptied, source = cluster.nodes
+        cases = {b"k%d" % at: (0, [{b"1"}]) for at in range(0, 40_000, 1000)}
+        with Text(source.host) as client:
+            client.sock.sendall(b"".join(b"set k%d 0 0 1 noreply\r\n1\r\n" % at for at in range(40_000)))
+            wait_for(lambda: not wrong_items(cluster, cases), 60, "the items")
+        os.kill(emptied.pid_of("datastore"), signal.SIGKILL)
+        wait_for(lambda: "has lost its keys" in emptied.log(), 30, "the restart")
+        wait_for(lambda: not wrong_items(cluster, cases), 90, "the catch-up", poll_s=0.5)

@@ -6,12 +6,13 @@ import shutil
 import socket
 import struct
 from bisect import bisect_left
-from itertools import count, product
+from itertools import count, islice, product
 
 import pytest
 
 from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.load.memcache_client import BareMemcached, Text
+from tests.kit.memcached_replica import Replica
 from tests.kit.nodes import CLIENT_PORT, wait_for
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
@@ -126,3 +127,12 @@ def test_without_the_log_a_binary_store_allocates_once_as_in_memcached(protocol)
         with socket.create_connection((cluster.nodes[0].host, CLIENT_PORT), 30) as link:
             found = outcomes_when_full(link, stores[0])
     assert [one[compared] for one in found] == [one[compared] for one in expected]
+
+
+def test_items_do_not_take_the_room_of_the_position():
+    with BareMemcached("", "-M", "-m", "4") as server, server.connect() as client:
+        replica, sets = Replica(client, b""), (b"set k%d 0 0 4100\r\n%b" % (at, bytes(4100)) for at in count())
+        for _ in range(150):
+            replies, _ = replica.execute(*islice(sets, 10))
+        assert replies[-1].startswith(b"SERVER_ERROR")
+        assert Replica(client, b"").record == b"record"
