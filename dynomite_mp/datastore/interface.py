@@ -159,7 +159,9 @@ class Conflicts(Protocol):
 
 
 class FlushRules(Protocol):
-    """Of a cache. Its flush cannot travel as deletions, because other replicas have keys that it has evicted."""
+    """The rules of a cache, in which a miss is better than an outdated value.
+
+    Its flush cannot travel as deletions, because other replicas have keys that it has evicted."""
 
     def is_whole(self, write: Write) -> bool:
         """Whether it replaces or deletes the value of its key."""
@@ -174,6 +176,9 @@ class FlushRules(Protocol):
         """Adapt the result of Conflicts.merge to a concurrent write that the log no longer has.
 
         `is_earlier`: that write is a later change of the value or of its deadline."""
+
+    def for_clock(self, write: Write, ahead_ms: int) -> Write:
+        """Return the write that leaves its key the same time to live at a node whose clock is so far ahead."""
 
     def outlives_flush(self, key: bytes) -> bool:
         """Whether flushes leave that key and its writes alone."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
+from dynomite_mp.datastore.memcached.deadlines import shift_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
 from dynomite_mp.datastore.memcached.merge import NO_COPY, beside_unknown, is_invalidation
 from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
@@ -69,6 +70,10 @@ class Keyspace:
 
     def beside_unknown(self, merged: Sequence[Write], is_earlier: bool) -> list[Write]:
         return beside_unknown(merged, is_earlier)
+
+    def for_clock(self, write: Write, ahead_ms: int) -> Write:
+        kind, database, keys, command, more, deadline = write
+        return kind, database, keys, command and shift_deadline(command, round(ahead_ms / 1000)), more, deadline
 
     def outlives_flush(self, key: bytes) -> bool:
         return key == KEY

@@ -13,6 +13,7 @@ from dynomite_mp.datastore.interface import owned_writes
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     CHECKPOINT,
+    EXPECTED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -26,6 +27,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
     is_kept,
+    unpack,
 )
 from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
@@ -88,6 +90,7 @@ class Shipper:
         self._in_flight_bytes = 0
         self._room_bytes = IN_FLIGHT_BYTES_FIRST  # it grows with the replies, as in TCP's slow start
         self._current_ms = env.now_ms
+        self._jumps, self._same_clock_after = env.clock_jumps, copy.log.last  # later entries are by the present clock
         self.sent = 0
         self.has_skipped = False
         """The log has dropped entries without writes, whose numbers a third datacenter may have seen."""
@@ -161,6 +164,8 @@ class Shipper:
         self.sent += len(pending.payload[REMOTE_WRITES])
 
     def tick(self) -> None:
+        if self._jumps != self._env.clock_jumps:
+            self._jumps, self._same_clock_after = self._env.clock_jumps, self._copy.log.last
         if self.confirmed >= self._copy.commit:
             self._current_ms = self._env.now_ms
         if self._stream is not None:
@@ -235,7 +240,23 @@ class Shipper:
             if own:
                 writes += own
                 lengths.append((time, len(own)))
-        return writes, lengths
+        return self._for_receivers_clock(entry, writes), lengths
+
+    def _for_receivers_clock(self, entry: Entry, writes: list[Write]) -> list[Write]:
+        """A cache turns a deadline into seconds on arrival, so a later correction of a clock would not correct it."""
+        env, rules = self._env, self._copy.datastore.flush_rules
+        is_known = entry.seq > self._same_clock_after and self._jumps == env.clock_jumps
+        if rules is None or not is_known or self.target.leader not in env.peers.skewed:
+            return writes
+        ahead_ms = -env.clock_skews_us().get(self.target.leader, 0) // 1000
+
+        def converted(write: Write) -> Write:
+            if write[KIND] != SENT_VALUE:
+                return rules.for_clock(write, ahead_ms)
+            needed_at, values, *others = unpack(write[EXPECTED])
+            return SENT_VALUE, 0, write[KEYS], b"", pack((needed_at, list(map(converted, values)), *others)), 0
+
+        return list(map(converted, writes))
 
 
 def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:

@@ -79,7 +79,8 @@ class Supplier:
         if any(copy.log.index(copy.log.last, INDEXED_BYTES) for _ in range(2)):  # else an empty page shows the progress
             cursor, found = yield from self._small_page(scan)
         keys = [] if fetch.which == Keys.EXPIRING else list(found)
-        writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms())
+        ahead_ms = env.clock_skews_us().get(scan.member, 0) // 1000 if copy.datastore.counts_by_node_clock else 0
+        writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms() - ahead_ms)
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return

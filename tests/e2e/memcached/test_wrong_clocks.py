@@ -125,3 +125,26 @@ def test_expiry_without_the_log_survives_a_correction_of_the_clock(racks):
             for key, expiry in (b"relative", 1000), (b"absolute", int(time.time()) - 3600 + 1000):
                 replies = [client.call(b"add %b 0 %d 1\r\n1" % (key, expiry)).strip() for _ in range(2)]
                 assert replies == [b"STORED", b"NOT_STORED"]
+
+
+@pytest.mark.parametrize("step_s", [-3600, 3600])
+def test_an_item_keeps_its_time_to_live_in_a_datacenter_with_another_clock(step_s):
+    def prepare(nodes):
+        give_own_clock(nodes[0])
+        set_clock(nodes[0], step_s)
+
+    def have_time_left():
+        replies = [at_store(node, b"mg %b t" % one.host.encode()) for node in nodes for one in nodes]
+        return all(reply.startswith(b"HD t") and 800 < int(reply[4:]) < 1100 for reply in replies)
+
+    layout = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
+    with running_cluster(layout, prepare=prepare, data_store="memcache", peer_silence_ms=2000) as cluster:
+        nodes = cluster.nodes
+        cluster.wait_quiet()
+        for node in nodes:
+            with Text(node.host) as client:
+                assert client.call(b"add %b 0 1000 1\r\n1" % node.host.encode()) == b"STORED\r\n"
+        wait_for(have_time_left, 30, "the entries")
+        os.kill(nodes[0].pid_of("datastore"), signal.SIGKILL)
+        wait_for(lambda: "has lost its keys" in nodes[0].log(), 30, "the restart")
+        wait_for(have_time_left, 30, "the catch-up")
