@@ -33,6 +33,7 @@ UNCONFIRMED: Final = 10  # a datacenter and keys; the reply is what it must AWAI
 MERGE_SOURCE, MERGE_OPERATIONS, MERGE_PRESENT = range(3)
 VALUES_SOURCE, VALUES_WRITES, VALUES_TIMESTAMPS = range(3)
 REMOTE_WRITES, REMOTE_PRESENT, REMOTE_ABSENT, REMOTE_SEEN, REMOTE_PAGE, REMOTE_MOVES = range(6)
+REMOTE_OFFSET: Final = 7  # optional, behind the times; see replication/datacenters/deadlines.py
 
 MOVED: Final = b"\0"
 """The reply to a write whose home is another datacenter."""

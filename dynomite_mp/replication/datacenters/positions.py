@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
+from dynomite_mp.replication.datacenters.deadlines import own_offset
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
     BASE_LEAST,
@@ -148,11 +149,12 @@ class Positions:
         """Return Entry.seen. During a catch-up, it also says which writes the copied values may have."""
         found = remote_origins(origins)
         copied = {own: origins[own] for one in found if origins.get(own := slot(Slot.COPIED, one), 0) > found[one]}
+        offset = own_offset(self._env) if self._copy.datastore.flush_rules else {}
         if HAS_RANGES in origins:
             slots = ((slot(Slot.RANGE, one, place), last) for one, last in found.items() for place in self.remote)
             if ranges := {own: origins[own] for own, last in slots if origins.get(own, 0) > last}:
-                return {**found, **copied, **ranges, HAS_RANGES: 1}
-        return found | copied
+                return {**found, **copied, **offset, **ranges, HAS_RANGES: 1}
+        return found | copied | offset
 
     def ranges(self) -> list[tuple[Callable[[bytes], bool], Seen]]:
         """Return the positions that only some keys have, each with the test for those keys."""

@@ -7,13 +7,12 @@ If the log no longer reaches back that far, or if the receiver is empty, it wait
 from collections.abc import Mapping, Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dynomite_mp.datastore.interface import owned_writes
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     CHECKPOINT,
-    EXPECTED,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -27,7 +26,6 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
     is_kept,
-    unpack,
 )
 from dynomite_mp.protocol.log.messages import (
     AT_MAJORITY,
@@ -40,6 +38,7 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.datacenters.deadlines import by_own_clock, offset_of
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
@@ -90,7 +89,6 @@ class Shipper:
         self._in_flight_bytes = 0
         self._room_bytes = IN_FLIGHT_BYTES_FIRST  # it grows with the replies, as in TCP's slow start
         self._current_ms = env.now_ms
-        self._jumps, self._same_clock_after = env.clock_jumps, copy.log.last  # later entries are by the present clock
         self.sent = 0
         self.has_skipped = False
         """The log has dropped entries without writes, whose numbers a third datacenter may have seen."""
@@ -138,6 +136,10 @@ class Shipper:
         if self._stream is not None:
             self._stream.set_leader(*(self.target if leader else ("", 0)))
 
+    def payload_of(self, request: Request) -> Sequence[Any]:
+        """Return the content of an entry that has come from that shard."""
+        return by_own_clock(self._env, self._copy.datastore.flush_rules, self.target.leader, request.payload)
+
     def _resume(self, origin: int, status: RemoteStatus, current: Sequence[int]) -> Stream | None:
         copy, start = self._copy, self._positions.start
         position = status.origins.get(origin, 0)
@@ -164,8 +166,6 @@ class Shipper:
         self.sent += len(pending.payload[REMOTE_WRITES])
 
     def tick(self) -> None:
-        if self._jumps != self._env.clock_jumps:
-            self._jumps, self._same_clock_after = self._env.clock_jumps, self._copy.log.last
         if self.confirmed >= self._copy.commit:
             self._current_ms = self._env.now_ms
         if self._stream is not None:
@@ -222,7 +222,9 @@ class Shipper:
         seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
         flushes = self._positions.flushes_in(entry.seen, self.remote.place)
         takes_times = self.status is not None and self.status.first is not None  # release 0.3.0 does not
-        times = [lengths] if takes_times and any(time != entry.clock for time, _ in lengths) else []
+        times: list[object] = [lengths] if takes_times and any(time != entry.clock for time, _ in lengths) else []
+        if takes_times and (offset := offset_of(self._env, entry)):
+            times = [lengths, offset]
         payload = writes, *states, seen, None, moves_in(entry.origins) | flushes, *times
         pending = Pending(REMOTE, AT_MAJORITY, self._previous, payload, since=entry.seq, timestamp=entry.clock)
         pending.number, pending.size_bytes = self._copy.log.number_of(entry.seq), size_bytes if writes else 0
@@ -240,23 +242,7 @@ class Shipper:
             if own:
                 writes += own
                 lengths.append((time, len(own)))
-        return self._for_receivers_clock(entry, writes), lengths
-
-    def _for_receivers_clock(self, entry: Entry, writes: list[Write]) -> list[Write]:
-        """A cache turns a deadline into seconds on arrival, so a later correction of a clock would not correct it."""
-        env, rules = self._env, self._copy.datastore.flush_rules
-        is_known = entry.seq > self._same_clock_after and self._jumps == env.clock_jumps
-        if rules is None or not is_known or self.target.leader not in env.peers.skewed:
-            return writes
-        ahead_ms = -env.clock_skews_us().get(self.target.leader, 0) // 1000
-
-        def converted(write: Write) -> Write:
-            if write[KIND] != SENT_VALUE:
-                return rules.for_clock(write, ahead_ms)
-            needed_at, values, *others = unpack(write[EXPECTED])
-            return SENT_VALUE, 0, write[KEYS], b"", pack((needed_at, list(map(converted, values)), *others)), 0
-
-        return list(map(converted, writes))
+        return writes, lengths
 
 
 def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:

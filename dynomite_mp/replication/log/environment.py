@@ -27,6 +27,7 @@ class Environment:
         self.remote = remote
         self.datacenter = datacenter_of(me)
         self.me = me
+        self.boot = 0  # the random id of this process, which the node draws
         self.peers = peers
         self.host = host
         self.limits = limits

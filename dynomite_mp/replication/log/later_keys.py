@@ -5,8 +5,6 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Ranges
 from dynomite_mp.protocol.log.entries import (
-    AT_ONE,
-    AT_QUORUM,
     CHECKPOINT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
@@ -17,10 +15,12 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     entry_of,
 )
+from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.overwrites import BLIND_REPLY
+from dynomite_mp.replication.log.ports import Change
 
 ROWS_AT_ONCE: Final = 2000
 
@@ -57,14 +57,19 @@ class LaterKeys:
         if self._cursor is not None:
             rows = log.changes.page(self._cursor, ROWS_AT_ONCE)
             self._cursor = max(rows) + b"\0" if len(rows) == ROWS_AT_ONCE else None
-            later = (key for key, row in rows.items() if row.replaced_after(self._fork) >= self.timestamp)
+            later = (key for key, row in rows.items() if self._is_later(row))
             self._keys.update(key for key in later if not key.startswith(RESERVED))
         return self._cursor is None and scan.seq >= log.last
 
+    def _is_later(self, row: Change) -> bool:
+        """A row's timestamps are by the wall clock. Only its marks compare with a flush that is ahead of that."""
+        if self._is_remote and self.timestamp > self._env.wall_us():
+            return any(one.overwritten >= self.timestamp for one in Marks.unpacked(row.marks).writes.values())
+        return row.replaced_after(self._fork) >= self.timestamp
+
     def _note(self, entry: Entry) -> None:
-        for _, _, timestamp, reply, writes, source in entry.operations:
-            is_direct = source in (AT_ONE, AT_QUORUM) and reply != BLIND_REPLY
-            when = entry.clock if self._is_remote and is_direct else timestamp
+        for (_, _, timestamp, _, writes, source), time, _ in timed_operations(entry):
+            when = time if self._is_remote else timestamp  # the entries' clock can be ahead of the wall clock
             is_late = source != FROM_REMOTE and when < self.timestamp <= entry.clock
             note = self._keys.update if when >= self.timestamp else self._keys.difference_update
             note_late = self._late.update if is_late else self._late.difference_update

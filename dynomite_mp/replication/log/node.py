@@ -65,7 +65,7 @@ class LogNode:
         self._env = env = Environment(me, self.peers, host, limits, remote)
         self._peers, self._queues = self.peers.all, env.bulk.queues
         self._pace = Pace(self.peers, env.heartbeat_ms)
-        self._boot = host.nonce()
+        self._env.boot = host.nonce()
         self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
         for replica in self.replicas.values():
             replica.copy.other_shards = {shard.name for shard in shards} - self.replicas.keys()
@@ -83,7 +83,7 @@ class LogNode:
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
         self._is_frozen = False
-        self.connection = self._boot
+        self.connection = self._env.boot
         """Changes whenever the datastore may have restarted, which makes the cursors of its scans void."""
 
     def statuses(self, shard: Shard) -> dict[str, Status]:
@@ -338,7 +338,7 @@ class LogNode:
         work."""
         env, peers, host = self._env, self.peers, self._host
         peers.probers.clear()
-        times = self._boot, host.monotonic_us(), host.wall_us()
+        times = self._env.boot, host.monotonic_us(), host.wall_us()
         outboxes = {one.shard.name: since for one in self.coordinators if (since := one.outbox.since) is not None}
         env.outboxes = outboxes
         for member in targets:

@@ -58,6 +58,7 @@ class Peer:
     hears_directly: Sequence[str] = ()
     statuses: dict[str, Status] = field(default_factory=dict)
     newest_boot: int = 0
+    newest_offset_us: int = 0  # of its wall clock from its monotonic one
     newest_sent_us: int = 0
     """Boot and time of its last heartbeat."""
     said: object = None
@@ -144,6 +145,7 @@ class Peers:
         if heartbeat.boot != peer.newest_boot:
             peer.breaks_ms.clear()
         peer.newest_boot, peer.newest_sent_us = heartbeat.boot, heartbeat.sent_us
+        peer.newest_offset_us = heartbeat.wall_us - heartbeat.sent_us
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
         peer.outboxes, peer.knows = heartbeat.outboxes, peer.told
         self.updated.update(peer.shards)

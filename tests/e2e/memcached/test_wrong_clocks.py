@@ -148,3 +148,27 @@ def test_an_item_keeps_its_time_to_live_in_a_datacenter_with_another_clock(step_
         os.kill(nodes[0].pid_of("datastore"), signal.SIGKILL)
         wait_for(lambda: "has lost its keys" in nodes[0].log(), 30, "the restart")
         wait_for(have_time_left, 30, "the catch-up")
+
+
+@pytest.mark.slow
+def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_and_no_flush():
+    conf = {"data_store": "memcache", "peer_silence_ms": 2000, "timeout": 30_000}
+    layout = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
+    with running_cluster(layout, prepare=lambda nodes: give_own_clock(nodes[0]), **conf) as cluster:
+        stepped, other = cluster.nodes
+        with Text(stepped.host) as here, Text(other.host) as there:
+            set_links(stepped, cluster, "down")
+            set_clock(stepped, 3600)
+            wait_for(lambda: here.call(b"ms k 1 T1000 k\r\n1").startswith(b"HD"), 30)
+            set_clock(stepped, 0)
+            set_links(stepped, cluster, "up")
+            wait_for(lambda: at_store(other, b"mg k") == b"HD\r\n", 30)
+            assert 800 < int(at_store(other, b"mg k t")[4:]) < 1100
+            cluster.wait_quiet()
+            set_links(stepped, cluster, "down")
+            assert there.call(b"flush_all") == b"OK\r\n"
+            time.sleep(1)  # the entries' clocks are ahead, and agree only within the delay of a message
+            assert here.set(b"later", b"1") == b"STORED\r\n"
+        set_links(stepped, cluster, "up")
+        wait_for(lambda: at_store(stepped, b"mg k") == b"EN\r\n", 30, "the flush")
+        wait_for(lambda: all(at_store(node, b"mg later") == b"HD\r\n" for node in cluster.nodes), 30, "the set")
