@@ -755,7 +755,8 @@ class Replica(Jobs):
                 one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN
             ]
             has_old_keys = any(status.contents == Contents.UNKNOWN for status in statuses.values())
-            if has_old_keys and all(map(is_new, statuses.values())):
+            # A connected replica may have keys. It sends no status until gossip has given this node its place.
+            if (has_old_keys or any(peer.is_linked for peer in absent)) and all(map(is_new, statuses.values())):
                 return  # an empty replica would serve as if those keys did not exist
             if any(status.is_open and status.position > START for status in statuses.values()):
                 usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]

@@ -236,7 +236,9 @@ class Machine:
 
     def _link_to(self, other):
         def link():
-            if self.node is not None:
+            if other.node is not None and {(self.member, other.member), (other.member, self.member)} <= self.world.cut:
+                self.world.at(50_000, self.happen, self._life, link)  # no connection begins across a partition
+            elif self.node is not None:
                 self.node.on_link(other.member, other.node is not None, has_ended=other.node is None)
 
         self.world.at(self.world.rng.randrange(1000, 60_000), self.happen, self._life, link)
