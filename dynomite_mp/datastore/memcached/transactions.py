@@ -145,10 +145,11 @@ class Transactions:
     def _store_record(self, record: bytes) -> Job[None]:
         """Store it in any size class that has room, which with `-M` may be only the room of the old record.
 
-        If the record needs more, an empty one keeps that room for the next transaction."""
+        So with `-M` it takes the largest class. If the record needs more, an empty one keeps that room."""
         removal = line_of(b"md", self._record_key)
-        tries = [(record, size_bytes) for size_bytes in RECORD_SIZES if size_bytes >= len(record)] or [(record, 0)]
-        for content, size_bytes in tries + [(b"", size_bytes) for size_bytes in RECORD_SIZES]:
+        sizes = RECORD_SIZES if self.writers is None else RECORD_SIZES[::-1]
+        tries = [(record, size_bytes) for size_bytes in sizes if size_bytes >= len(record)] or [(record, 0)]
+        for content, size_bytes in tries + [(b"", size_bytes) for size_bytes in sizes]:
             _, reply = yield Exchange(removal + self._put_padded(content, size_bytes), 2)
             if reply.startswith(b"HD"):
                 return

@@ -4,7 +4,7 @@ A cache turns a deadline into seconds on arrival, so a later correction of a clo
 may also step between a write and its merge. So an entry records how far its leader's wall clock was from the monotonic
 one, and the receiver compares that with the leader's last heartbeat.
 
-That offset holds only within one process. An entry of an earlier leader counts by the clock of the present one.
+That offset holds only on one machine, until it boots. Any other entry counts by the clock of the present leader.
 """
 
 from collections.abc import Sequence
@@ -18,16 +18,16 @@ from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.environment import Environment
 
 Offset = tuple[int, int]
-"""A process, and the offset of its wall clock."""
+"""The sending process, and the offset of its machine's wall clock at the time of the entry."""
 
 
 def own_offset(env: Environment) -> dict[int, int]:
     """Return what a new entry stores in Entry.seen."""
-    return {slot(Slot.OFFSET, env.boot): env.wall_us() - env.monotonic_us()}
+    return {slot(Slot.OFFSET, env.limits.machine_boot): env.wall_us() - env.monotonic_us()}
 
 
 def offset_of(env: Environment, entry: Entry) -> Offset | None:
-    offset_us = entry.seen.get(slot(Slot.OFFSET, env.boot))
+    offset_us = entry.seen.get(slot(Slot.OFFSET, env.limits.machine_boot))
     return None if offset_us is None else (env.boot, offset_us)
 
 

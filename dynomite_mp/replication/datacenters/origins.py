@@ -54,7 +54,7 @@ class Slot(IntEnum):
     # of an origin and 1: the requests for values in those entries have been fetched up to here
     EXPIRED = 22  # the last entry that has accepted an early expiry, or the loss of all items of a cache;
     # of a place: the last one that it was scanned for
-    OFFSET = 23  # only in Entry.seen, of a process; see deadlines.py
+    OFFSET = 23  # only in Entry.seen, of Limits.machine_boot; see deadlines.py
 
 
 class Sync(IntEnum):

@@ -36,6 +36,8 @@ class Limits(NamedTuple):
     because clients have seen its values."""
     has_prior_keys: bool = False
     """This node has switched from fan-out, so its keys are merged even if it misses the first election."""
+    machine_boot: int = 0
+    """Identifies the monotonic clock, which starts anew when the machine boots."""
 
 
 class Records(Protocol):

@@ -136,3 +136,5 @@ def test_items_do_not_take_the_room_of_the_position():
             replies, _ = replica.execute(*islice(sets, 10))
         assert replies[-1].startswith(b"SERVER_ERROR")
         assert Replica(client, b"").record == b"record"
+        replica.run(replica.store.save(large := bytes(200_000)))
+        assert Replica(client, b"").record == large

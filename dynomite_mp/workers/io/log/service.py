@@ -20,6 +20,7 @@ from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.page_cache import BOOT_ID
 from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.node import LogNode
@@ -59,6 +60,7 @@ LEADER_DIFFERS: Final = (
 def limits_of(config: Config) -> Limits:
     skew_ms = min(config.max_clock_skew_ms, SKEW_MS_MOST)
     limits = Limits(config.peer_silence_ms, config.timeout, skew_ms, config.hint_log_bytes_max)
+    limits = limits._replace(machine_boot=int.from_bytes(BOOT_ID.read_bytes()))
     homes = [(one.rule, one.datacenter) for one in config.homes]
     is_cache = config.data_store is DataStore.MEMCACHE or config.datastore_persistence is DatastorePersistence.NONE
     return limits._replace(is_cache=is_cache, reads_remote=config.read_other_datacenters, homes=homes)
