@@ -294,10 +294,13 @@ class ReplicationMode:
 
     def _report(self) -> Report:
         is_pinned = not self._context.config.has_log
-        return Report(self._phase, is_pinned, self._ring, self.catch_up.is_complete, self.catch_up.since_ms)
+        hints = self.fanout.missed.behind  # the first one may stand for those of an earlier run
+        absent = tuple(member_of(link.node) for link in self._links() if hints.get(link.node.address.encode(), 0) > 1)
+        return Report(self._phase, is_pinned, self._ring, self.catch_up.has_rank, self.catch_up.since_ms, absent=absent)
 
     def _packed(self) -> bytes:
-        packed: bytes = msgpack.packb([self._name, *self._report()[:5]])
+        report = self._report()
+        packed: bytes = msgpack.packb([self._name, *report[:5], report.absent])
         return packed
 
     def _ask(self, links: Sequence[PeerLink]) -> None:
@@ -336,6 +339,8 @@ class ReplicationMode:
             self._update_event.set()
         self._reports[name] = report
         self._current.add(name)
+        if self._name in report.absent and self.catch_up.has_rank:
+            self.catch_up.doubt()
 
     # ---- this node's processes
 
@@ -375,6 +380,7 @@ def _report_in(packed: bytes) -> tuple[str, Report]:
     try:
         fields: list[Any] = msgpack.unpackb(packed)
         name, phase, is_pinned, ring, is_complete, since_ms = fields[:6]
-        return str(name), Report(Phase(phase), bool(is_pinned), str(ring), bool(is_complete), int(since_ms))
+        report = Report(Phase(phase), bool(is_pinned), str(ring), bool(is_complete), int(since_ms))
+        return str(name), report._replace(absent=tuple(str(one) for names in fields[6:7] for one in names))
     except (ValueError, TypeError, KeyError, msgpack.UnpackException) as problem:
         raise ProtocolError(f"not a node's replication mode: {problem}") from None

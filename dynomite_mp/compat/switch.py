@@ -68,10 +68,12 @@ class Report(NamedTuple):
     ring: str = ""
     """A hash of the nodes that it knows."""
     is_complete: bool = True
-    """Its datastore is missing no writes, as far as it knows."""
+    """It has caught up since it was last absent."""
     since_ms: int = 0
     """The Unix time at which `is_complete` last changed."""
     release: Release = Release.CURRENT
+    absent: tuple[str, ...] = ()
+    """The replicas that it could not reach in its present run, and that still miss those writes."""
 
 
 class Facts(NamedTuple):
@@ -198,11 +200,12 @@ def by_rank(reports: Mapping[str, Report]) -> list[str]:
     """Order the nodes for the choice of a primary, the best first.
 
     Nodes of an earlier release come first, because they send writes only to each other. A node that returns comes
-    last, so it does not replace the primary.
+    last, so it does not replace the primary. A node that was paused or cut off learns that only from the others.
     """
+    absent = {name for report in reports.values() for name in report.absent}
 
     def rank(name: str) -> tuple[bool, bool, int, str]:
         report = reports[name]
-        return report.release is Release.CURRENT, not report.is_complete, report.since_ms, name
+        return report.release is Release.CURRENT, name in absent or not report.is_complete, report.since_ms, name
 
     return sorted(reports, key=rank)

@@ -3,6 +3,9 @@
     a start, a new datastore connection, a hint ... --> declines reads, unless no other replica answers
     the replication process finds nothing missing, and all reloads have come --> serves reads again
 
+A change of the primary is not ordered with the writes in flight, so a running primary must keep its rank. A node loses
+its rank only if it has been absent. A hint is no sign of that: a node that stops makes hints of its writes in flight.
+
 An earlier release sends hints and new writes at the same time, so they arrive out of order. Each key that gets a hint
 from such a node is therefore reloaded: its leader sends the whole value, in order with later writes.
 """
@@ -55,9 +58,11 @@ class CatchUp:
         self.earlier: set[bytes] = set()
         """The addresses of this datacenter's nodes that run an earlier release."""
         self.is_complete = False
+        self.has_rank = False
+        """The node has caught up since it was last absent."""
         self.since_ms = time.time_ns() // 1_000_000
         fanout.missed.on_behind = replication.hints_watch
-        path.questions.on_behind = self.doubt
+        path.questions.on_behind = self.decline_reads
 
     def begin(self, peers: Iterable[str]) -> None:
         """Fan-out begins. Hints from an earlier run may be waiting, for this node and for these peers."""
@@ -74,6 +79,12 @@ class CatchUp:
         self._fanout.missed.forget()
 
     def doubt(self) -> None:
+        """Note that this node or its datastore has been absent."""
+        if self._fanout.timestamps.recent is not None:
+            self._set_rank(False)
+        self.decline_reads()
+
+    def decline_reads(self) -> None:
         """Decline reads until a check has found nothing missing."""
         if self._fanout.timestamps.recent is not None:
             self._set_complete(False)
@@ -126,10 +137,16 @@ class CatchUp:
             await asyncio.sleep(POLL_S)
         self._task = None
         self._set_complete(True)
+        self._set_rank(True)
+
+    def _set_rank(self, has_rank: bool) -> None:
+        if has_rank != self.has_rank:
+            self.has_rank, self.since_ms = has_rank, time.time_ns() // 1_000_000
+            self._on_change()
 
     def _set_complete(self, is_complete: bool) -> None:
         if is_complete != self.is_complete:
-            self.is_complete, self.since_ms = is_complete, time.time_ns() // 1_000_000
+            self.is_complete = is_complete
             log.info("this node %s", "has caught up" if is_complete else "may be missing writes, and catches up")
             self._on_change()
         self._path.owners.is_catching_up = not is_complete
@@ -141,7 +158,7 @@ class CatchUp:
             for key in keys:
                 self._asked.pop(key, None)  # a value that is on its way may be older than this write
         if is_hint and self.is_complete:
-            self.doubt()
+            self.decline_reads()
         elif self.earlier:
             self.check()
 

@@ -19,11 +19,12 @@ from dynomite_mp.protocol.dnode.header import (
 )
 from dynomite_mp.protocol.log.entries import RESERVED
 from tests.e2e.log.stage import PATIENT, at_level, is_error, stored, wait_role
-from tests.kit.cluster import Cluster, is_normal, many
+from tests.kit.cluster import Cluster, is_normal, many, primary_first
 from tests.kit.nodes import PEER_PORT, seed_line, wait_for
 from tests.kit.scenarios.rolling_upgrade import SETTINGS, upgrade
 
 GOSSIP = {"replication": "log", "enable_gossip": True, "datacenter": "dc1", "tokens": "0", **PATIENT}
+WRITTEN = {"fields": EXTENSION_TIMESTAMP | EXTENSION_ORIGIN, "origin_node": 99, "origin_boot": 1, "conflict_class": 3}
 
 
 def test_racks_that_join_a_lone_node_by_gossip_get_its_keys(nodes):
@@ -148,25 +149,20 @@ def test_a_cluster_switches_to_the_log_while_clients_write(nodes):
     assert not problems
 
 
+def ask(node, key, sequence, flags):
+    timestamp = time.time_ns() // 1_000_000 << 16
+    data = pack_extension(
+        ExtensionFields(clock=timestamp, timestamp=timestamp, flags=flags, sequence=sequence, **WRITTEN)
+    )
+    with socket.create_connection((node.host, PEER_PORT), 30) as sock:
+        sock.sendall(encode_frame(1, DNODE_REQ, hiredis.pack_command(("RPUSH", key, "a")), version=2, data=data))
+        framer = DnodeFramer()
+        return next(frame for part in iter(partial(sock.recv, 4096), b"") for frame in framer.feed(part)).payload
+
+
 def test_the_primary_leads_for_an_earlier_release_that_has_no_replica_of_the_key(nodes):
     cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **PATIENT))
     cluster.start()
-    written = {
-        "fields": EXTENSION_TIMESTAMP | EXTENSION_ORIGIN,
-        "origin_node": 99,
-        "origin_boot": 1,
-        "conflict_class": 3,
-    }
-
-    def ask(node, key, sequence, flags):
-        timestamp = time.time_ns() // 1_000_000 << 16
-        data = pack_extension(
-            ExtensionFields(clock=timestamp, timestamp=timestamp, flags=flags, sequence=sequence, **written)
-        )
-        with socket.create_connection((node.host, PEER_PORT), 30) as sock:
-            sock.sendall(encode_frame(1, DNODE_REQ, hiredis.pack_command(("RPUSH", key, "a")), version=2, data=data))
-            framer = DnodeFramer()
-            return next(frame for part in iter(partial(sock.recv, 4096), b"") for frame in framer.feed(part)).payload
 
     def pushed_once():
         """Until the nodes have heard of each other, they may differ on the primary."""
@@ -180,3 +176,18 @@ def test_the_primary_leads_for_an_earlier_release_that_has_no_replica_of_the_key
     for node in cluster.nodes:  # as after a lost reply
         ask(node, key, key, EXTENSION_RESENT)
         assert stored(node, "LLEN", key) == 1
+
+
+def test_the_hint_of_a_node_that_has_stopped_does_not_change_the_primary(nodes):
+    def agreed_primary():
+        found = {primary_first(cluster.nodes[at:] + cluster.nodes[:at])[0] for at in range(3)}
+        return found.pop() if len(found) == 1 else None
+
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **PATIENT))
+    cluster.start()
+    wait_for(lambda: all("this node has caught up" in node.log() for node in cluster.nodes), 30)
+    primary = wait_for(agreed_primary, 30)
+    before = primary.log().count("this node has caught up")
+    assert ask(primary, "jobs", 1, EXTENSION_RESENT) == b":1\r\n"
+    wait_for(lambda: primary.log().count("this node has caught up") > before, 30)
+    assert wait_for(agreed_primary, 30) is primary

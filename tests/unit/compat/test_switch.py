@@ -120,3 +120,7 @@ def test_a_drained_node_refuses_writes_until_the_missing_node_is_back_or_an_oper
 def test_earlier_releases_are_primaries_first_and_a_node_that_returns_last():
     reports = {"back": Report(since_ms=9), "behind": Report(is_complete=False), "long": Report(since_ms=1)}
     assert by_rank(reports | {"old": EARLIER}) == ["old", "long", "back", "behind"]
+
+
+def test_a_primary_that_its_successor_could_not_reach_ranks_last():
+    assert by_rank({"paused": Report(since_ms=1), "next": Report(since_ms=2, absent=("paused",))}) == ["next", "paused"]
