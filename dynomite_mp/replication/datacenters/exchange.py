@@ -72,7 +72,7 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
         self._env, self._name, self._copy = env, shard.name, copy
-        self._entry_clock = EntryClock()
+        self._entry_clock = EntryClock(is_cache=copy.datastore.flush_rules is not None)
         self._positions = positions = Positions(env, shard, copy)
         self.shippers = [Shipper(env, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}

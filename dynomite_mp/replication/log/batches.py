@@ -50,7 +50,7 @@ from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
-from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
+from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
@@ -374,13 +374,13 @@ class Batches:
         return self._copy_page() if self._exchange.has_page else None
 
     def _flush(self, flushes: Flushes) -> Job[Batch]:
-        name, timestamp, write, misses = yield from flushes.take()
+        origins, timestamp, write, misses = yield from flushes.take()
         batch = Batch(self._env.wall_us())
         for writes in filter(None, ([write], misses)):
             batch.add(self._executor.prepare_writes(writes), 0, 0, min(timestamp, batch.started_us), None, AT_QUORUM)
-        batch.origins[name], batch.has_commands = timestamp, True
+        batch.origins, batch.has_commands = origins, True
         yield from self._run(batch)
-        flushes.finish(name)
+        flushes.finish()
         return batch
 
     def _copy_page(self) -> Job[Batch]:
@@ -478,8 +478,8 @@ class Batches:
         if self._exchange is not None:
             batch.entry = self._exchange.with_clock(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
-            seen = remote_origins(origins) | self._positions.flushes_in(origins)
             self._last_clock = self._isolated_clock(batch)
+            seen = self._positions.seen_in_isolation(origins, self._last_clock)
             batch.entry = batch.entry._replace(clock=self._last_clock, seen=seen, is_sent=True)
 
 

@@ -9,6 +9,7 @@ from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS
 from dynomite_mp.protocol.log.records import Asked, Request
+from dynomite_mp.replication.datacenters.flushes import flush_origins
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import COMMANDS_PER_MS, Environment
@@ -108,7 +109,8 @@ class Merges:
         if flush_id == origins.get(delayed):
             batch.add(rules.repeated_flush(), origin, request.number, 0, None, AT_ONE)
             return
-        batch.origins[name] = max(clock, origins.get(name, 0) + 1)
+        clock = max(clock, origins.get(name, 0) + 1)
+        batch.origins |= flush_origins(name, clock, batch.started_us)
         if flush_id:
             batch.origins[delayed] = flush_id
         if source == AT_ONE and not overdue_us:
@@ -171,7 +173,9 @@ class Merges:
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
         own = slot(Slot.FLUSH, self._place)  # it stays if this side has flushed later
-        batch.origins[own] = max(later.timestamp, *shared or [self._copy.origins.get(own, 0) + 1])
+        clock = max(later.timestamp, *shared or [self._copy.origins.get(own, 0) + 1])
+        if clock > self._copy.origins.get(own, 0):
+            batch.origins |= flush_origins(own, clock, later.timestamp)
         source.merge.note_flush(later.timestamp)
         if self._env.remote and (misses := later.misses()):
             batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)

@@ -172,3 +172,29 @@ def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_an
         set_links(stepped, cluster, "up")
         wait_for(lambda: at_store(stepped, b"mg k") == b"EN\r\n", 30, "the flush")
         wait_for(lambda: all(at_store(node, b"mg later") == b"HD\r\n" for node in cluster.nodes), 30, "the set")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("later", "wanted"), [(b"flush_all", None), (b"delete k", None), (b"set k 0 0 1\r\n3", b"3")])
+def test_a_corrected_clock_wins_against_no_later_write_of_another_datacenter(later, wanted):
+    def have(key, value):
+        reply = b"EN\r\n" if value is None else b"VA 1\r\n%b\r\n" % value
+        return all(at_store(node, b"mg %b v" % key) == reply for node in cluster.nodes)
+
+    conf = {"data_store": "memcache", "peer_silence_ms": 2000, "timeout": 30_000}
+    layout = {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}
+    with running_cluster(layout, prepare=lambda nodes: give_own_clock(nodes[0]), **conf) as cluster:
+        stepped, other = cluster.nodes
+        with Text(stepped.host) as here, Text(other.host) as there:
+            assert there.set(b"k", b"1") == b"STORED\r\n"
+            wait_for(lambda: have(b"k", b"1"), 30)
+            set_links(stepped, cluster, "down")
+            for key, step_s in (b"ahead", 3600), (b"k", 0):
+                set_clock(stepped, step_s)
+                wait_for(lambda key=key: here.call(b"ms %b 1 k\r\n2" % key).startswith(b"HD"), 30)
+            assert there.call(later) in (b"OK\r\n", b"DELETED\r\n", b"STORED\r\n")
+            assert here.call(b"add last 0 0 1\r\n1") == b"STORED\r\n"
+        set_links(stepped, cluster, "up")
+        wait_for(lambda: have(b"last", b"1"), 30, "the merge")
+        cluster.wait_quiet()
+        wait_for(lambda: have(b"k", wanted), 30, "the later write")
