@@ -163,6 +163,10 @@ class FlushRules(Protocol):
 
     Its flush cannot travel as deletions, because other replicas have keys that it has evicted."""
 
+    @property
+    def record_bytes_most(self) -> int:
+        """The size of the largest record that the cache can always store."""
+
     def is_whole(self, write: Write) -> bool:
         """Whether it replaces or deletes the value of its key."""
 

@@ -7,7 +7,7 @@ from dynomite_mp.datastore.interface import Exchange, Job, Ranges, StoreOptions
 from dynomite_mp.datastore.memcached.deadlines import shift_deadline
 from dynomite_mp.datastore.memcached.delayed_flush import KEY
 from dynomite_mp.datastore.memcached.merge import NO_COPY, beside_unknown, is_invalidation
-from dynomite_mp.datastore.memcached.transactions import Transactions, trouble
+from dynomite_mp.datastore.memcached.transactions import RECORD_SIZES, Transactions, trouble
 from dynomite_mp.datastore.memcached.writes import FLUSH, MARKS, deletion, flushed_miss, repetition_in
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import (
@@ -91,6 +91,11 @@ class Keyspace:
 
     def repeated_flush(self) -> Work:
         return Work(False, (), [], len(FLUSH), reply=b"OK\r\n")
+
+    @property
+    def record_bytes_most(self) -> int:
+        padded = self._transactions.padded_bytes_most
+        return padded if self._transactions.writers is None else min(padded, RECORD_SIZES[-1])
 
     def finish_flush(self) -> Job[None]:
         """The keys that it was to keep are unknown, so they become misses."""

@@ -40,7 +40,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog,
 from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk
-from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in
+from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in, without_keys
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
 log = logging.getLogger("dynomite_mp.io")
@@ -62,7 +62,7 @@ Dirty = dict[bytes, int]  # the first entry that each key does not reflect, lowe
 
 class LocalCopy:
     def __init__(self, name: str, datastore: Datastore, disk: Disk, origins_most: int, has_crashed: bool) -> None:
-        self.name, self.datastore = name, datastore
+        self.name, self.datastore, self._cache = name, datastore, datastore.flush_rules
         self.log = EntryLog(disk, datastore)
         self._disk, self.scratch = disk, disk.scratch
         self._later_logs = LaterLogs(name, datastore)
@@ -223,12 +223,13 @@ class LocalCopy:
     ) -> bytes:  # fmt: skip
         ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
         base = -1 if self.ballot.has_prior_keys else self.ballot.base
-        return with_checksum((
+        stored = with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
             self.ballot.clock_ms, self.log.term if seq > self.log.last else term, self.cluster, self.missing.keys,
             [*self.unlogged, *overwrites] if self.unlogged else overwrites, self.datastore.link(),
         ))  # fmt: skip
+        return without_keys(stored) if self._cache and len(stored) > self._cache.record_bytes_most else stored
 
     def save(self, remove: Sequence[bytes] = ()) -> Job[None]:
         yield from self.datastore.save(self.record(self.log.term, self.log.last, (), self.origins), remove)
@@ -296,8 +297,8 @@ class LocalCopy:
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)
             elif self.has_position:
-                if isinstance(stored, InterruptedRecord) and ALL_KEYS in record.journal and self.datastore.flush_rules:
-                    yield from self.datastore.flush_rules.finish_flush()  # the origins claim it
+                if isinstance(stored, InterruptedRecord) and record.has_flush and self._cache:
+                    yield from self._cache.finish_flush()  # the origins claim it
                 if isinstance(stored, InterruptedRecord) and record.previous < record.seq <= self.log.last:
                     self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
                     self.mark_dirty([ORIGINS, *record.journal], record.previous + 1)

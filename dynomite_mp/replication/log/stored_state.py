@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from dynomite_mp.datastore.interface import DatastoreTrouble
-from dynomite_mp.protocol.log.entries import EPOCH, START, Position
+from dynomite_mp.datastore.interface import ALL_KEYS, DatastoreTrouble
+from dynomite_mp.protocol.log.entries import EPOCH, RESERVED, START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, is_later_epoch
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten
@@ -20,6 +20,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 FORMAT: Final = 2
 CHECKSUM_BYTES: Final = 4
+UNLISTED: Final = RESERVED + b"unlisted"
+"""In a journal: ALL_KEYS stands for keys that had no room, and not for a flush."""
 T = TypeVar("T")
 
 
@@ -66,6 +68,20 @@ class Record(NamedTuple):
 
     def stored(self) -> bytes:
         return with_checksum(self[:-1])
+
+    @property
+    def has_flush(self) -> bool:
+        """For a cache: whether its transaction flushes."""
+        return ALL_KEYS in self.journal and UNLISTED not in self.journal
+
+
+def without_keys(stored: bytes) -> bytes:
+    """Shorten a record for which a cache has no room. A crash in its transaction then costs a full sync."""
+    record = record_in(stored)
+    assert record is not None
+    journal = [ALL_KEYS] if record.has_flush else [ALL_KEYS, UNLISTED] if record.journal else []
+    dirty = {ALL_KEYS: min(record.dirty.values())} if record.dirty else {}
+    return record._replace(journal=journal, dirty=dirty, overwrites=()).stored()
 
 
 @dataclass(frozen=True, slots=True)

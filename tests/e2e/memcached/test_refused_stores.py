@@ -10,10 +10,14 @@ from itertools import count, islice, product
 
 import pytest
 
+from dynomite_mp.datastore.interface import ALL_KEYS
+from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.stored_state import record_in
 from tests.kit.cluster import LAYOUTS, running_cluster
 from tests.kit.load.memcache_client import BareMemcached, Text
 from tests.kit.memcached_replica import Replica
 from tests.kit.nodes import CLIENT_PORT, wait_for
+from tests.sim.log.disk import MemoryDisk
 
 pytestmark = pytest.mark.skipif(shutil.which("memcached") is None, reason="needs memcached")
 HEADER = struct.Struct(">BBHBBHIIQ")
@@ -138,3 +142,16 @@ def test_items_do_not_take_the_room_of_the_position():
         assert Replica(client, b"").record == b"record"
         replica.run(replica.store.save(large := bytes(200_000)))
         assert Replica(client, b"").record == large
+
+
+@pytest.mark.parametrize("options", [("-M", "-m", "4"), ()])
+def test_a_position_is_stored_even_if_its_keys_have_no_room(options):
+    with BareMemcached("", *options) as server, server.connect() as client:
+        replica = Replica(client, b"")
+        replica.execute(b"set k 0 0 1\r\n1")
+        for at in range(100):
+            client.set(b"%d" % at, bytes(50_000))
+        copy = LocalCopy("shard", replica.store, MemoryDisk(), 10, False)
+        replica.run(replica.store.save(copy.record(1, 7, [b"%250d" % at for at in range(5000)], {})))
+        record = record_in(Replica(client, b"").record)
+        assert record.seq == 7 and ALL_KEYS in record.journal and not record.has_flush
