@@ -4,6 +4,7 @@
     2. the whole values of the keys for which the leader has no merge rule
     3. the whole values of the keys in its table of changed keys, if its log has overflowed
     4. all its keys, if its datastore predates the log, or if that table has overflowed too and the leader's has not
+    5. all its keys, if it cannot tell which ones it has written; the leader sets those aside that differ from its own
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
 interrupted can start again, with any leader, and merges each entry once.
@@ -50,6 +51,7 @@ from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.merges import Values
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
@@ -61,6 +63,7 @@ BYTES_IN_FLIGHT: Final = 128 << 10
 WRITE_BYTES: Final = 100  # for the fields of a write beside its command
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
+COMPARED_AT_ONCE: Final = 500
 NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
 DROPS_COPIED: Final = (
     "shard %s: the copied files have %d entries that were answered without a majority. They are dropped, because the "
@@ -123,8 +126,11 @@ class HandOver:
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
+        self._doubtful_cursor: int | None = None
+        self._doubtful: list[bytes] = []  # listed by that scan, and not yet sent
         if not self._is_following and has_lost_entries(copy, fork):
-            env.host.count("log_incomplete_merges")  # whole keys could bring a part of an uncommitted transaction
+            env.host.count("log_incomplete_merges")
+            self._doubt_all_keys()  # a merge of whole keys could bring a part of an uncommitted transaction
             log.error("shard %s: the damaged log has lost writes that were answered without a majority", shard.name)
 
     def _skip_flushed(self, place: int, after: int) -> int:
@@ -161,15 +167,26 @@ class HandOver:
             self._changed_from = b""
         elif copy.has_position and self._may_send_all:
             self._cursor = 0
+        else:
+            self._doubt_all_keys()
+
+    def _doubt_all_keys(self) -> None:
+        copy, env = self._copy, self._env
+        if copy.has_position and env.peers.is_current(self._leader) and not env.limits.is_cache:
+            self._doubtful_cursor = 0
 
     @property
     def is_done(self) -> bool:
-        return self._pages is None and not (self._entries or self._values or self._has_values)
+        return self._pages is None and not (self._entries or self._values or self._has_values or self._has_doubtful)
 
     @property
     def _has_values(self) -> bool:
         is_reading = self._changed_from is not None or self._cursor is not None
         return is_reading or bool(self._held or self._wanted or self._listed or self._refused)
+
+    @property
+    def _has_doubtful(self) -> bool:
+        return self._doubtful_cursor is not None or bool(self._doubtful)
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -205,7 +222,9 @@ class HandOver:
             return None
         if self._is_following and self._copy.clean < self._began_at:
             return None  # its pages would count as older than a SWAPDB that it has applied
-        return self._send_values() if self._has_values else None
+        if self._has_values:
+            return self._send_values()
+        return self._send_doubtful() if self._has_doubtful and not self._values else None
 
     @property
     def _ahead_ms(self) -> int:
@@ -331,6 +350,17 @@ class HandOver:
         else:
             del listed[: len(keys)]
 
+    def _send_doubtful(self) -> Job[None]:
+        datastore = self._copy.datastore
+        if not self._doubtful:
+            after, self._doubtful = yield from datastore.scan(self._doubtful_cursor or 0, COMPARED_AT_ONCE)
+            self._doubtful_cursor = after or None
+            return
+        keys = self._doubtful[: (yield from fitting(datastore, self._doubtful))]
+        writes = existing(datastore, (yield from datastore.values(keys, False, self._env.wall_ms())))
+        self._send_page((self._source, *Values(writes, dict.fromkeys(keys, 0), is_doubtful=True)))
+        del self._doubtful[: len(keys)]
+
     def _send_page(self, payload: tuple[object, ...]) -> Pending:
         pending = Pending(VALUES, AT_ANY, 0, payload, since=self._fork)
         self._values.take(pending)
@@ -343,6 +373,8 @@ class HandOver:
         is_damaged = self._copy.log.acknowledged_after > self._after
         if is_damaged and self._has_gap and self._may_send_all:
             self._cursor = 0
+        elif is_damaged and self._has_gap:
+            self._doubt_all_keys()
         for key, change in rows.items():
             if not self._copy.has_position and (key in self._replaced or self._outlives_flush(key)):
                 continue  # its last value has travelled in an entry, or is a pending flush

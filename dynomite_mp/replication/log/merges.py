@@ -8,9 +8,11 @@ from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datast
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.flushes import flush_origins
 from dynomite_mp.replication.datacenters.origins import Slot, slot
+from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import COMMANDS_PER_MS, Environment
 from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
@@ -32,6 +34,8 @@ class Values(NamedTuple):
     if_absent: bool = False
     replaced: Mapping[bytes, int] = {}
     """Of a cache whose log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
+    is_doubtful: bool = False
+    """The sender may or may not have written them. They are only compared."""
 
 
 @dataclass(slots=True)
@@ -154,6 +158,9 @@ class Merges:
         if values.if_absent:
             timestamps = dict.fromkeys((yield from datastore.missing(list(timestamps))), 0)
         yield from merge.look_up(timestamps)
+        if values.is_doubtful:
+            yield from self._set_aside_changed(merge, by_first_key(values.writes))
+            return
         self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
         rules, source = datastore.flush_rules, request.payload[MERGE_SOURCE]
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
@@ -165,6 +172,13 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, None, source)
+
+    def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
+        """Keep the values that differ from the leader's, unless a write of the leader's side explains that."""
+        keys = [key for key in theirs if not merge.is_concurrent(key)]
+        ours = by_first_key((yield from self._copy.datastore.values(keys, False, self._env.wall_ms())))
+        if changed := [write for key in keys if pack(theirs[key]) != pack(ours.get(key)) for write in theirs[key]]:
+            set_aside(changed, self._env)
 
     def _add_flush(self, batch: Batch, request: Request, operation: Operation) -> None:
         source, (origin, number, _, reply, _, _) = self._source_of(request), operation

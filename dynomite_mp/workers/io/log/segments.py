@@ -26,6 +26,7 @@ SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
+WRONG_BITS: Final = (0, *(1 << bit for bit in range(32)))
 
 
 class Segment:
@@ -42,16 +43,25 @@ class Segment:
             content, at, intact, self.ends = memoryview(_content_of(self.path)), 0, 0, array("Q")
             while at + HEAD.size <= len(content):
                 size, checksum = HEAD.unpack_from(content, at)
-                record = content[at + HEAD.size : at + HEAD.size + size]
-                if not size or len(record) < size or len(self.ends) > intact + 1:
+                verified = _verified_size(content[at + HEAD.size :], size, checksum)
+                size = verified or size
+                if not size or at + HEAD.size + size > len(content) or len(self.ends) > intact + 1:
                     break  # behind a wrong length, the records cannot be numbered
                 at += HEAD.size + size
                 self.ends.append(at)
-                if is_intact(record, checksum):
+                if verified:
                     self.damaged += range(intact, len(self.ends) - 1)
                     intact = len(self.ends)
             del self.ends[intact:]
         return self.ends
+
+
+def _verified_size(content: memoryview, size: int, checksum: int) -> int:
+    """Return the size of an intact record, or 0. One wrong bit of it is corrected: it would hide all later records."""
+    for wrong_bit in WRONG_BITS:
+        if 0 < size ^ wrong_bit <= len(content) and is_intact(content[: size ^ wrong_bit], checksum):
+            return size ^ wrong_bit
+    return 0
 
 
 def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:

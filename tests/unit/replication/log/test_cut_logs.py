@@ -9,7 +9,7 @@ from tests.unit.replication.log.test_recovery import QUORUM
 
 @pytest.mark.parametrize("lost", [1, 3, 6])
 @pytest.mark.parametrize("alone_s", [0, 3])
-def test_a_minority_whose_log_has_lost_its_end_reports_that(lost, alone_s):
+def test_a_minority_whose_log_has_lost_its_end_sets_those_keys_aside(lost, alone_s):
     world = started()
     a, _, c = leader_first(world)
     ask(a, "MSET", "deleted", 1, "changed", 1, **QUORUM)
@@ -27,4 +27,6 @@ def test_a_minority_whose_log_has_lost_its_end_reports_that(lost, alone_s):
     settle(world)
     assert [stored(a, f"k{number}") for number in range(6)] == [b"1"] * (6 - lost) + [None] * lost
     assert world.counts["log_incomplete_merges"]
+    aside = sorted(name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside")
+    assert aside == [b"k%d" % number for number in range(6 - lost, 6)]
     assert (stored(c, "deleted"), stored(c, "changed")) == (None, b"2")
