@@ -13,6 +13,7 @@ import logging
 import math
 import os
 import signal
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -97,6 +98,7 @@ class ReplicationMode:
         self._topology: Topology | None = None
         self._name = self._ring = ""
         self._ring_s = 0.0
+        self._unordered_ms = 0  # the last Unix time at which keys had no primary
         self._reports: dict[str, Report] = {}  # the last of each peer
         self._current: set[str] = set()  # peers whose report came on their present connection
         self._asked: set[str] = set()
@@ -270,16 +272,21 @@ class ReplicationMode:
             self._path.want_turn()
         if switch.has_log:
             self._log.preferred = ranked if switch.phase is Phase.SWITCHED else []
+            if self.mode.has_primary and self.catch_up.has_rank and (recent := self.fanout.timestamps.recent):
+                self._log.current_keys = recent.written_since(max(self.catch_up.since_ms, self._unordered_ms))
             self._set_mode(Mode(has_log=True))
             return
         assert self._topology is not None
         addresses[self._name] = self._topology.local.address
+        ranked = [] if switch.is_starting else ranked  # a node that has not heard its peers would rank first
         self.fanout.primary.ranks = {addresses[name].encode(): len(ranked) - at for at, name in enumerate(ranked)}
         earlier = [name for name, report in reports.items() if report.release is Release.EARLIER]
         self.catch_up.earlier = {addresses[name].encode() for name in earlier}
         met = [link for link in links if link.times_up]
         has_netflix_nodes = not all(link.is_ours for link in met)
         has_primary = not has_netflix_nodes and all(link.takes_errands for link in met if link.same_dc)
+        if not has_primary:
+            self._unordered_ms = time.time_ns() // 1_000_000
         self._set_mode(
             Mode(False, has_primary, has_netflix_nodes, any(link.is_older for link in met if not link.same_dc))
         )

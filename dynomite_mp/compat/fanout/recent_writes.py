@@ -8,7 +8,9 @@ that are to be reloaded from this datacenter's leader. A reload is ordered only 
 from another datacenter causes one only if its order matters.
 """
 
-from collections.abc import Callable, Hashable, Sequence
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.protocol.command_lookup import CONFLICT_COMMUTE, CONFLICT_OVERWRITE, CONFLICT_WHOLE
@@ -25,6 +27,17 @@ class Last(NamedTuple):
 
 
 UNKNOWN: Final = Last()
+
+
+class KeyHashes:
+    """A set of keys that takes eight bytes for each."""
+
+    def __init__(self, hashes: Iterable[int]) -> None:
+        self._hashes = array("q", sorted(hashes))
+
+    def __contains__(self, key: object) -> bool:
+        at = bisect_left(self._hashes, hash(key))
+        return hash(key) in self._hashes[at : at + 1]
 
 
 class RecentWrites:
@@ -71,6 +84,11 @@ class RecentWrites:
                 max(last.overwrite, timestamp) if is_overwrite else last.overwrite,
             )
         return True
+
+    def written_since(self, unix_ms: int) -> KeyHashes:
+        """Return the keys that this datacenter has written since then, as far as they are remembered."""
+        tables, since = (self._keys, self._older_keys), unix_ms << 16
+        return KeyHashes(key for table in tables for key, last in table.items() if last.local_write > since)
 
     def _is_new(self, write_id: int) -> bool:
         if write_id in self._ids or write_id in self._older_ids:

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry, entry_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
@@ -335,6 +335,8 @@ class Follower:
         yield from copy.apply(entries, packed, not copier.is_idle and copier.goal is Goal.SYNC and copier.is_scanning)
         if (copy.ballot.has_prior_keys or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
             self._doubt_results(entries)
+        if self._hand_over is not None:
+            self._hand_over.note_applied([entry_of(one) for one in packed])
         self._note_applied(entries)
 
     def _take_unapplied(self, most: int) -> list[bytes]:

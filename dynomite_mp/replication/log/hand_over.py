@@ -121,6 +121,7 @@ class HandOver:
         self._listed: list[bytes] = []  # by the scan, and not yet sent
         self._refused: list[bytes] = []  # the leader is missing them, and its datastore cannot read their DUMPs
         self._scanned: dict[int, list[bytes]] = {}  # the keys of each page of the scan that is in flight
+        self._at_leader_too: set[bytes] = set()
         self._began_at = copy.log.last
         self._name = shard.name
         self._has_gap = False
@@ -187,6 +188,12 @@ class HandOver:
     @property
     def _has_doubtful(self) -> bool:
         return self._doubtful_cursor is not None or bool(self._doubtful)
+
+    def note_applied(self, entries: Sequence[Entry]) -> None:
+        """Keep the keys back that the leader has had. Otherwise the rest of a list that is longer here would return
+        when the leader's is empty."""
+        for entry in entries:
+            self._at_leader_too.update(entry.present)
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):
@@ -333,6 +340,7 @@ class HandOver:
             yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)
+        writes = [write for write in writes if write[KEYS][0] not in self._at_leader_too]
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         if is_conditional and self._env.peers.is_current(self._leader):
             payload = additions(datastore, self._source, writes)

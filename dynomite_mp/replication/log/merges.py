@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
 from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
-from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS
+from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS, Contents
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters.flushes import flush_origins
@@ -53,6 +53,8 @@ class Merges:
     def __init__(self, env: Environment, copy: LocalCopy, executor: Executor, place: int) -> None:
         self._env, self._copy, self._executor, self._place = env, copy, executor, place
         self._sources: dict[int, Source] = {}
+        is_founder = copy.contents is Contents.UNKNOWN
+        self._current_keys = env.limits.current_keys if is_founder else ()
         self.withholds_values = False  # see copy.Source
 
     def may_take(self, request: Request) -> bool:
@@ -156,7 +158,8 @@ class Merges:
     def _add_values(self, batch: Batch, origin: int, request: Request, values: Values) -> Job[None]:
         datastore, merge, timestamps = self._copy.datastore, self._source_of(request).merge, values.timestamps
         if values.if_absent:
-            timestamps = dict.fromkeys((yield from datastore.missing(list(timestamps))), 0)
+            missing = yield from datastore.missing(list(timestamps))
+            timestamps = {key: 0 for key in missing if key not in self._current_keys}
         yield from merge.look_up(timestamps)
         if values.is_doubtful:
             yield from self._set_aside_changed(merge, by_first_key(values.writes))

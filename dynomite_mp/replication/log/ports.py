@@ -1,6 +1,6 @@
 """The I/O interfaces of the replication log. The io worker implements them, and so does the simulator."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
@@ -38,6 +38,8 @@ class Limits(NamedTuple):
     """This node has switched from fan-out, so its keys are merged even if it misses the first election."""
     machine_boot: int = 0
     """Identifies the monotonic clock, which starts anew when the machine boots."""
+    current_keys: Container[bytes] = ()
+    """This node has their last writes from before the log. If the first leader is missing one, it was deleted."""
 
 
 class Records(Protocol):

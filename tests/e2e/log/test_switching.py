@@ -1,5 +1,6 @@
 """How a cluster comes to run the replication log, and how it stops running it."""
 
+import contextlib
 import itertools
 import socket
 import time
@@ -191,3 +192,21 @@ def test_the_hint_of_a_node_that_has_stopped_does_not_change_the_primary(nodes):
     assert ask(primary, "jobs", 1, EXTENSION_RESENT) == b":1\r\n"
     wait_for(lambda: primary.log().count("this node has caught up") > before, 30)
     assert wait_for(agreed_primary, 30) is primary
+
+
+def test_a_node_that_has_not_heard_its_peers_leads_for_no_earlier_release(nodes):
+    cluster = Cluster(nodes.cluster({"dc1": {"r1": 1, "r2": 1, "r3": 1}}, replication="fanout", **PATIENT))
+    *others, last = cluster.nodes
+    for node in others:
+        node.start()
+    wait_for(lambda: all("this node has caught up" in node.log() for node in others), 30)
+    last.start(wait=False)
+    replies = set()
+
+    def has_started():
+        with contextlib.suppress(ConnectionRefusedError):
+            replies.add(ask(last, "jobs", 1, EXTENSION_LEADER)[:1])
+        return "serving clients" in last.log()
+
+    wait_for(has_started, 30, poll_s=0.001)
+    assert replies == {b"-"}

@@ -52,3 +52,11 @@ def test_the_oldest_keys_are_forgotten_first(monkeypatch):
     for number in range(30):
         replica.takes(100 + number, CONFLICT_OVERWRITE, key=b"%d" % number)
     assert [replica.takes(1, CONFLICT_OVERWRITE, is_hint=True, key=key) for key in (b"29", b"0")] == [False, True]
+
+
+def test_it_names_the_keys_that_this_datacenter_has_written_since_a_time():
+    recent = recent_writes.RecentWrites(lambda *_: None, lambda *_: None)
+    writes = {b"old": (1, False), b"new": (3, False), b"remote": (3, True)}
+    for key, (unix_ms, is_remote) in writes.items():
+        recent.admit([key], unix_ms << 16, key, CONFLICT_OVERWRITE, False, is_remote)
+    assert [key for key in writes if key in recent.written_since(2)] == [b"new"]

@@ -26,7 +26,7 @@ SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
 HEAD: Final = struct.Struct("<II")
-WRONG_BITS: Final = (0, *(1 << bit for bit in range(32)))
+WRONG_BITS: Final = (0, *(0x8000_0000 >> bit for bit in range(32)))
 
 
 class Segment:

@@ -111,6 +111,8 @@ class LogService(LogHost):
         self._me = member_of(topology.local)
         self._has_one_shard = sum(self._me in shard.members for shard in shards) == 1
         self.node = LogNode(self._me, shards, self, self._limits, self._mark.has_crashed, _remote_shards(topology))
+        # Those keys say nothing about the logs of a later topology.
+        self._current_keys, self._limits = self._limits.current_keys, self._limits._replace(current_keys=())
         self._note_name()
         with contextlib.suppress(OSError):  # the replicas stay closed and report it, and the coordinators serve
             self._claim_files()
@@ -229,7 +231,7 @@ class LogService(LogHost):
 
     def set_timeout(self, timeout_ms: int) -> None:
         self._limits = self._limits._replace(timeout_ms=timeout_ms)
-        self.node.set_limits(self._limits)
+        self.node.set_limits(self._limits._replace(current_keys=self._current_keys))
 
     def force_election(self) -> bool:
         """Return whether a replica has stored a new decision."""

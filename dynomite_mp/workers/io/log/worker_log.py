@@ -6,7 +6,7 @@ first io worker runs it; the others pass their requests to that one.
 
 import asyncio
 import json
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Container, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -53,6 +53,7 @@ class WorkerLog:
         self.is_in_sync = self._is_suspended = False
         self.is_wanted = True  # False if this node never runs the log
         self.preferred: Sequence[str] = ()  # see Limits
+        self.current_keys: Container[bytes] = ()  # the same; only the first logs get them
         self._tasks: set[asyncio.Task[None]] = set()
         self._notices: asyncio.Task[None] | None = None
 
@@ -81,6 +82,7 @@ class WorkerLog:
                 leave_log_to_first_worker(path)
                 return
             limits = limits_of(self._context.config)._replace(preferred=self.preferred, has_prior_keys=has_prior_keys)
+            limits, self.current_keys = limits._replace(current_keys=self.current_keys), ()
             self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
             self._service.set_timeout(self._timeout_ms)

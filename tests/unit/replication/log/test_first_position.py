@@ -152,3 +152,17 @@ def test_writes_from_before_two_datacenters_meet_reach_keys_that_both_have():
     settle_all(world)
     assert remote_differences(world) == []
     assert [stored(other, key) for key in ("k1", "k2", "k3")] == [b"6", b"6", None]
+
+
+def test_a_list_that_the_leader_has_emptied_does_not_return_from_a_replica_with_a_longer_one():
+    world = World(0, 3)
+    first, second, _ = filled(world)
+    store(first, "RPUSH", "z in the log", "a")
+    for key in "z in the log", "z before", "z kept":
+        store(second, "RPUSH", key, "a", "b")
+    world.limits = Limits(preferred=[first.member], current_keys={b"z before"})
+    world.start()
+    assert ask(first, "LPOP", "z in the log", level="DC_QUORUM") == b"a"
+    settle(world)
+    assert differences(world) == []
+    assert [ask(second, "LPOP", key) for key in ("z in the log", "z before", "z kept")] == [None, None, b"a"]

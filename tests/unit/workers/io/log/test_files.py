@@ -109,6 +109,7 @@ def test_a_damaged_record_in_the_newest_segment_is_noticed_and_the_later_ones_st
 @pytest.mark.parametrize(("at", "first"), [(150, 7), (100, 9)], ids=["content", "length"])
 def test_damage_in_an_old_segment_costs_the_records_up_to_it(reopen, tmp_path, caplog, at, first):
     flip_byte(segments(tmp_path)[1], at)
+    flip_byte(segments(tmp_path)[1], at + 1)  # one bit of a length would be corrected
     records = reopen()
     assert records.read(6, 0) == []
     assert "is damaged" in caplog.text
@@ -355,3 +356,11 @@ def test_the_entry_that_meets_a_full_disk_is_logged_and_the_next_one_finds_no_ro
     assert spare.stat().st_size == SPARE_BYTES
     assert_holds(entries, 1, 1)
     shard.close()
+
+
+@pytest.mark.parametrize("bit", range(32))
+def test_a_flipped_bit_in_a_length_costs_no_record(reopen, tmp_path, bit):
+    content = bytearray(segments(tmp_path)[-1].read_bytes())
+    content[bit // 8] ^= 1 << bit % 8
+    segments(tmp_path)[-1].write_bytes(content)
+    assert_holds(reopen(), 1, 10)
