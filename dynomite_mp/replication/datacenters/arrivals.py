@@ -109,26 +109,28 @@ class Arrivals:
         self._marks.update(marks)
         operations: list[Merged] = []
         values: list[Merged] = []
-        for run in runs:
-            entry.time = run.time
-            yield from self._merger.read_ahead(entry, run.writes, WRITES_READ_PER_PAUSE)
-            if merged := self._merge_run(entry, run, values, has_marks=bool(marks)):
-                operations.append((merged, run.time, b"", FROM_REMOTE))
+        for time, writes in runs:
+            entry.time = time
+            yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
+            if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
+                operations.append((merged, time, b"", FROM_REMOTE))
         operations += values
         has_clock = all(timestamp == entry.clock for _, timestamp, _, _ in operations[:1])
         return operations if has_clock else [([], entry.clock, b"", FROM_REMOTE), *operations]
 
-    def _merge_run(self, entry: Arrived, run: Run, values: list[Merged], *, has_marks: bool) -> list[Write]:
+    def _merge_run(
+        self, entry: Arrived, writes: Sequence[Write], values: list[Merged], *, has_marks: bool
+    ) -> list[Write]:
         """Return the merged writes, and add the whole values that are taken to `values`."""
         merged: list[Write] = []
         by_key, merge = self._datastore.by_key, self._merger.merge
-        for whole in run.writes:
+        for whole in writes:
             if whole[KIND] == SENT_VALUE:
                 values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
             elif has_marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
-                merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part, run.clock)]
+                merged += [write for part in by_key(whole) for write in self._merge_marked(entry, part)]
             elif len(whole[KEYS]) > 1:
                 merged += self._merger.merge_parts(entry, whole, by_key(whole))
             else:
@@ -140,7 +142,7 @@ class Arrivals:
         is_contained = marks.contains.get(entry.origin, 0) >= entry.number
         return is_contained or bool(marks.unseen(seen) or marks.unseen_value(seen))
 
-    def _merge_marked(self, entry: Arrived, write: Write, clock: int) -> list[Write]:
+    def _merge_marked(self, entry: Arrived, write: Write) -> list[Write]:
         key = write[KEYS][0]
         marks = self._marks[key]
         if not self._is_marked(entry, key):
@@ -153,12 +155,12 @@ class Arrivals:
             return []
         self._want(entry, key, entry.place, False)
         unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
-        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > clock for one in unseen)
+        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
-        if (rules := self._datastore.flush_rules) and all(one.overwritten <= clock for one in unseen):
+        if (rules := self._datastore.flush_rules) and all(one.overwritten <= entry.time for one in unseen):
             latest = max((one.clock for one in unseen), default=0)
-            is_earlier = is_outdated or (latest > clock and key not in self._window.omitted)
+            is_earlier = is_outdated or (latest > entry.time and key not in self._window.omitted)
             merged = self._merger.merge(entry, write)
             return rules.beside_unknown(merged, is_earlier) if unseen else merged
         return [] if is_outdated else self._merger.merge(entry, write)

@@ -72,7 +72,7 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
         self._env, self._name, self._copy = env, shard.name, copy
-        self._entry_clock = EntryClock(is_cache=copy.datastore.flush_rules is not None)
+        self._entry_clock = EntryClock(env.wall_us, env.monotonic_us, env.confirmed_us)
         self._positions = positions = Positions(env, shard, copy)
         self.shippers = [Shipper(env, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}
@@ -150,7 +150,7 @@ class Peering:
         return {**positions.renewed(entries.last), **forks, NOTICE: entries.number_of(entries.last + 1)}
 
     def now_us(self) -> int:
-        return self._entry_clock.read(self._clock, self._env.host.wall_us(), self._env.monotonic_us())
+        return self._entry_clock.read(self._clock)
 
     def with_clock(self, entry: Entry, origins: dict[int, int], *, is_sent: bool) -> Entry:
         """Timestamp an entry; `origins` are those behind it. An entry without content for the other datacenters is sent

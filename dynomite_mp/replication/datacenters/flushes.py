@@ -3,9 +3,6 @@
 A shard stores the time of each overlapping shard's last flush among its origins. Its status and its entries show those
 times. So a flush arrives after an overflow of the log too, and through a third datacenter.
 
-A flush has a clock and a time, as a write does (write_times.py). A write must be later by both to survive it: the clock
-covers the writes that the flush had seen, and the time covers a datacenter whose entries' clocks are ahead.
-
 Invariants:
 - a shard stores a time in the transaction that carries the flush out;
 - an entry is merged only behind the flushes that its sender had;
@@ -43,17 +40,11 @@ class Flushes:
 
     def hear(self, origins: Mapping[int, int]) -> bool:
         """Take note of another shard's flushes. Return whether this one has carried all of them out."""
-        new = self._newer(origins, self._copy.origins)
-        for name, clock, time in new:
-            if name not in self._due:
-                self._due[name] = LaterKeys(self._env, self._copy, time, clock=clock)
+        told = self._positions.flushes_in(origins).items()
+        new = {name: timestamp for name, timestamp in told if timestamp > self._copy.origins.get(name, 0)}
+        for name in new.keys() - self._due.keys():
+            self._due[name] = LaterKeys(self._env, self._copy, new[name])
         return not new
-
-    def _newer(self, origins: Mapping[int, int], other: Mapping[int, int]) -> list[tuple[int, int, int]]:
-        """Return the slot, the clock and the time of each flush that `other` is missing."""
-        told = self._positions.flushes_in(origins)
-        new = [(name, clock) for name, clock in told.items() if name in self._shards and clock > other.get(name, 0)]
-        return [(name, clock, told.get(slot(Slot.FLUSH_TIME, name), clock)) for name, clock in new]
 
     def next_job(self) -> Job[None] | None:
         return self._read() if self._due and not self.is_ready else None
@@ -62,43 +53,40 @@ class Flushes:
         self.is_ready = next(iter(self._due.values())).read_some()
         yield from self._copy.datastore.pause()
 
-    def take(self) -> Job[tuple[dict[int, int], int, Write, list[Write]]]:
-        """Return the origins, the time, the write and the misses of a flush, for the next transaction."""
+    def take(self) -> Job[tuple[int, int, Write, list[Write]]]:
+        """Return the slot, the time, the write and the misses of a flush, for the next transaction."""
         name, later = next(iter(self._due.items()))
         while not later.read_some():
             yield from self._copy.datastore.pause()
         ranges = self._shards[name].ranges
         misses = [one for one in later.misses() if self._owns[name](one[KEYS][0])]
-        origins = flush_origins(name, later.clock, later.timestamp)
-        return origins, later.timestamp, later.flush(() if _includes(ranges, self._shard.ranges) else ranges), misses
+        return name, later.timestamp, later.flush(() if _includes(ranges, self._shard.ranges) else ranges), misses
 
-    def finish(self) -> None:
-        """Remove the first due flush after its transaction has run."""
-        del self._due[next(iter(self._due))]
+    def finish(self, name: int) -> None:
+        """Remove a due flush after its transaction has run."""
+        del self._due[name]
         self.is_ready = False
 
     def surviving(self, runs: Iterable[Run], theirs: Mapping[int, int], status: RemoteStatus | None) -> list[Run]:
         """Return the writes of an entry that count. `theirs` are its sender's flushes. A whole value becomes an offer,
         so that it is read again. The exception is a sender of release 0.3.0, which never reports a flush."""
-        return [Run(run.time, self._surviving(run, theirs, status), run.clock) for run in runs]
+        return [(time, self._surviving(writes, time, theirs, status)) for time, writes in runs]
 
-    def _surviving(self, run: Run, theirs: Mapping[int, int], status: RemoteStatus | None) -> Sequence[Write]:
-        writes = run.writes
-        for name, clock, time in self._newer(self._copy.origins, theirs):
-            owns = partial(self._is_flushed, name)
-            if status is None or status.first is not None:
-                writes = [_offer(one) if one[KIND] == SENT_VALUE and owns(one[KEYS][0]) else one for one in writes]
-            if run.clock < clock or run.time < time:
-                writes = [one for one in writes if one[KIND] in (SENT_VALUE, WANTED) or not owns(one[KEYS][0])]
+    def _surviving(
+        self, writes: Sequence[Write], time: int, theirs: Mapping[int, int], status: RemoteStatus | None
+    ) -> Sequence[Write]:
+        for name, timestamp in self._positions.flushes_in(self._copy.origins).items():
+            if theirs.get(name, 0) < timestamp:
+                owns = partial(self._is_flushed, name)
+                if status is None or status.first is not None:
+                    writes = [_offer(one) if one[KIND] == SENT_VALUE and owns(one[KEYS][0]) else one for one in writes]
+                if time < timestamp:
+                    writes = [one for one in writes if one[KIND] in (SENT_VALUE, WANTED) or not owns(one[KEYS][0])]
         return writes
 
     def _is_flushed(self, name: int, key: bytes) -> bool:
         rules = self._copy.datastore.flush_rules
         return rules is not None and self._owns[name](key) and not rules.outlives_flush(key)
-
-
-def flush_origins(name: int, clock: int, time: int) -> dict[int, int]:
-    return {name: clock, slot(Slot.FLUSH_TIME, name): time}
 
 
 def _includes(outer: Sequence[tuple[int, int]], inner: Sequence[tuple[int, int]]) -> bool:

@@ -49,13 +49,12 @@ class Slot(IntEnum):
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
     FLUSH = 20
-    """Of a place: its last flush's clock. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
+    """Of a place: the time of its last flush. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
     PASSED = 21  # of an origin: a catch-up from a third datacenter has passed over its entries up to here;
     # of an origin and 1: the requests for values in those entries have been fetched up to here
     EXPIRED = 22  # the last entry that has accepted an early expiry, or the loss of all items of a cache;
     # of a place: the last one that it was scanned for
     OFFSET = 23  # only in Entry.seen, of Limits.machine_boot; see deadlines.py
-    FLUSH_TIME = 24  # of a place's FLUSH slot: the time of that flush; see write_times.py
 
 
 class Sync(IntEnum):

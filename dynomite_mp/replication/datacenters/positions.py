@@ -32,7 +32,6 @@ from dynomite_mp.replication.datacenters.origins import (
     seq_of,
     slot,
 )
-from dynomite_mp.replication.datacenters.write_times import discount
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -62,11 +61,11 @@ class Positions:
         return [place for place, owns in self._owns.items() if owns(key)]
 
     def flushes_in(self, origins: Mapping[int, int], place: int = 0) -> dict[int, int]:
-        """Return the clocks and times of the flushes of the shard's keys, or of those that it shares with a place."""
+        """Return the times of the flushes of the shard's keys, or of those that it shares with a place."""
         if self._copy.datastore.flush_rules is None:
             return {}
         names = (slot(Slot.FLUSH, one) for one in (self.sharing[place] if place else (self.place, *self.remote)))
-        return {one: origins[one] for name in names for one in (name, slot(Slot.FLUSH_TIME, name)) if one in origins}
+        return {name: origins[name] for name in names if name in origins}
 
     # ---- the shard's own origins
 
@@ -156,11 +155,6 @@ class Positions:
             if ranges := {own: origins[own] for own, last in slots if origins.get(own, 0) > last}:
                 return {**found, **copied, **offset, **ranges, HAS_RANGES: 1}
         return found | copied | offset
-
-    def seen_in_isolation(self, origins: Mapping[int, int], clock: int) -> Seen:
-        """Return Entry.seen of an isolated leader's entry with that clock."""
-        less = discount(clock, self._env.wall_us(), is_cache=self._copy.datastore.flush_rules is not None)
-        return remote_origins(origins) | self.flushes_in(origins) | less
 
     def ranges(self) -> list[tuple[Callable[[bytes], bool], Seen]]:
         """Return the positions that only some keys have, each with the test for those keys."""

@@ -43,7 +43,7 @@ from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.write_times import DISCOUNT, timed_operations
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -222,7 +222,7 @@ class Shipper:
         seen = {one: max(last, ranges.get(slot(Slot.RANGE, one, self.remote.place), 0)) for one, last in seen.items()}
         flushes = self._positions.flushes_in(entry.seen, self.remote.place)
         takes_times = self.status is not None and self.status.first is not None  # release 0.3.0 does not
-        times: list[object] = [lengths] if takes_times and any(time != entry.clock for time, *_ in lengths) else []
+        times: list[object] = [lengths] if takes_times and any(time != entry.clock for time, _ in lengths) else []
         if takes_times and (offset := offset_of(self._env, entry)):
             times = [lengths, offset]
         payload = writes, *states, seen, None, moves_in(entry.origins) | flushes, *times
@@ -231,18 +231,17 @@ class Shipper:
         self._previous = pending.number
         return pending
 
-    def _writes_of(self, entry: Entry) -> tuple[list[Write], list[tuple[int, ...]]]:
+    def _writes_of(self, entry: Entry) -> tuple[list[Write], list[tuple[int, int]]]:
         """Return the writes for the receiver, and the lengths for write_times.runs_of."""
         writes: list[Write] = []
-        lengths: list[tuple[int, ...]] = []
-        less_us = (entry.seen[DISCOUNT],) if DISCOUNT in entry.seen else ()
+        lengths: list[tuple[int, int]] = []
         for time, run in groupby(timed_operations(entry), itemgetter(1)):
             own = [write for operation, _, _ in run for write in _sent_writes(entry, operation)]
             if self._owns is not None:
                 own = [part for write in own for part in owned_writes(self._copy.datastore, write, self._owns)]
             if own:
                 writes += own
-                lengths.append((time, len(own), *less_us))
+                lengths.append((time, len(own)))
         return writes, lengths
 
 

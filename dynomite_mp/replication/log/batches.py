@@ -50,7 +50,7 @@ from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
-from dynomite_mp.replication.datacenters.origins import Slot, slot
+from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
@@ -305,7 +305,7 @@ class Batches:
     def _add_command(self, batch: Batch, work: Work, origin: int, request: Request) -> None:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
         if work.has_other_keys and self._merges_flushes:
-            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock(batch)
+            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock()
             self._merges.add_own_flush(batch, work, origin, request, source, clock)
         else:
             batch.add(work, origin, request.number, batch.started_us, None, source)
@@ -314,9 +314,9 @@ class Batches:
             self._overwrites.note(overwritten, batch.started_us, origin, False)
             batch.overwrites.append((origin, batch.started_us, False, overwritten))
 
-    def _isolated_clock(self, batch: Batch) -> int:
+    def _isolated_clock(self) -> int:
         """Return an isolated entry's clock. Clocks rise within a log, even if another datacenter's is ahead."""
-        return max(batch.started_us, self._last_clock + RANKS)
+        return max(self._env.confirmed_us(), self._last_clock + RANKS)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
@@ -374,13 +374,13 @@ class Batches:
         return self._copy_page() if self._exchange.has_page else None
 
     def _flush(self, flushes: Flushes) -> Job[Batch]:
-        origins, timestamp, write, misses = yield from flushes.take()
+        name, timestamp, write, misses = yield from flushes.take()
         batch = Batch(self._env.wall_us())
         for writes in filter(None, ([write], misses)):
             batch.add(self._executor.prepare_writes(writes), 0, 0, min(timestamp, batch.started_us), None, AT_QUORUM)
-        batch.origins, batch.has_commands = origins, True
+        batch.origins[name], batch.has_commands = timestamp, True
         yield from self._run(batch)
-        flushes.finish()
+        flushes.finish(name)
         return batch
 
     def _copy_page(self) -> Job[Batch]:
@@ -478,8 +478,8 @@ class Batches:
         if self._exchange is not None:
             batch.entry = self._exchange.with_clock(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
-            self._last_clock = self._isolated_clock(batch)
-            seen = self._positions.seen_in_isolation(origins, self._last_clock)
+            seen = remote_origins(origins) | self._positions.flushes_in(origins)
+            self._last_clock = self._isolated_clock()
             batch.entry = batch.entry._replace(clock=self._last_clock, seen=seen, is_sent=True)
 
 

@@ -16,7 +16,7 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
 )
 from dynomite_mp.replication.datacenters.marks import Marks
-from dynomite_mp.replication.datacenters.write_times import DISCOUNT, FAR_US, timed_operations
+from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -26,20 +26,17 @@ ROWS_AT_ONCE: Final = 2000
 
 
 class LaterKeys:
-    """`fork`: the flush is an isolated leader's, which had the entries up to that one. None: another datacenter's,
-    which has a `clock` too; see flushes.py.
+    """`fork`: the flush is an isolated leader's, which had the entries up to that one. None: another datacenter's.
 
     A copied value has an unknown age, so it keeps no key. In a cache, a miss is better than a flushed value.
     """
 
-    def __init__(
-        self, env: Environment, copy: LocalCopy, timestamp: int, fork: int | None = None, clock: int = 0
-    ) -> None:
+    def __init__(self, env: Environment, copy: LocalCopy, timestamp: int, fork: int | None = None) -> None:
         assert copy.datastore.flush_rules is not None
         self.timestamp, self._log, self._rules = timestamp, copy.log, copy.datastore.flush_rules
-        self._env, self._is_remote, self._fork, self.clock = env, fork is None, fork or 0, clock
+        self._env, self._is_remote, self._fork = env, fork is None, fork or 0
         if fork is None:
-            earlier = bisect_left(range(copy.log.first, copy.log.last + 1), clock, key=self._clock_at)
+            earlier = bisect_left(range(copy.log.first, copy.log.last + 1), timestamp, key=self._clock_at)
             fork = copy.log.first + earlier - 1 if earlier else 0
         self._scan = Scan(fork, fork)
         self._cursor: bytes | None = None  # in the table of changed keys
@@ -65,20 +62,19 @@ class LaterKeys:
         return self._cursor is None and scan.seq >= log.last
 
     def _is_later(self, row: Change) -> bool:
-        """A row's timestamps are by the wall clock. Only its marks compare with a flush that is ahead of that."""
-        if row.replaced_after(self._fork) < self.timestamp:
-            return False
-        if self.clock > self.timestamp + FAR_US:
-            return any(one.overwritten >= self.clock for one in Marks.unpacked(row.marks).writes.values())
-        return row.replaced_after(self._fork) >= self.clock
+        """Only a row's timestamps show a late write. They are by the wall clock, which may have stepped, and so
+        cannot be compared with a flush that is ahead of it."""
+        if self._is_remote:
+            is_later = any(one.overwritten >= self.timestamp for one in Marks.unpacked(row.marks).writes.values())
+            if not is_later or self.timestamp > self._env.wall_us():
+                return is_later
+        return row.replaced_after(self._fork) >= self.timestamp
 
     def _note(self, entry: Entry) -> None:
-        for (_, _, timestamp, _, writes, source), time, clock in timed_operations(entry):
+        for (_, _, timestamp, _, writes, source), time, _ in timed_operations(entry):
             when = time if self._is_remote else timestamp  # the entries' clock can be ahead of the wall clock
-            by_clock = clock if source == FROM_REMOTE else time + entry.seen.get(DISCOUNT, 0)
-            is_later = when >= self.timestamp and by_clock >= self.clock
-            is_late = source != FROM_REMOTE and not is_later and max(self.timestamp, self.clock) <= entry.clock
-            note = self._keys.update if is_later else self._keys.difference_update
+            is_late = source != FROM_REMOTE and when < self.timestamp <= entry.clock
+            note = self._keys.update if when >= self.timestamp else self._keys.difference_update
             note_late = self._late.update if is_late else self._late.difference_update
             for write in writes if source != FROM_REMOTE_VALUE else ():
                 if write[KIND] != CHECKPOINT and self._rules.is_whole(write):

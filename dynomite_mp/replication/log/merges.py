@@ -10,9 +10,9 @@ from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Op
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS, Contents
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
-from dynomite_mp.replication.datacenters.flushes import flush_origins
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.datacenters.write_times import clock_at
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import COMMANDS_PER_MS, Environment
 from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
@@ -115,8 +115,7 @@ class Merges:
         if flush_id == origins.get(delayed):
             batch.add(rules.repeated_flush(), origin, request.number, 0, None, AT_ONE)
             return
-        clock = max(clock, origins.get(name, 0) + 1)
-        batch.origins |= flush_origins(name, clock, batch.started_us)
+        batch.origins[name] = max(clock, origins.get(name, 0) + 1)
         if flush_id:
             batch.origins[delayed] = flush_id
         if source == AT_ONE and not overdue_us:
@@ -190,9 +189,9 @@ class Merges:
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
         own = slot(Slot.FLUSH, self._place)  # it stays if this side has flushed later
-        clock = max(later.timestamp, *shared or [self._copy.origins.get(own, 0) + 1])
-        if clock > self._copy.origins.get(own, 0):
-            batch.origins |= flush_origins(own, clock, later.timestamp)
+        timestamp = later.timestamp - max(self._env.wall_us() - self._env.confirmed_us(), 0)
+        clocks = [clock_at(timestamp, entry_of(one)) for one in self._copy.log.read(self._copy.log.last, 0)]
+        batch.origins[own] = max(timestamp, *clocks, *shared or [self._copy.origins.get(own, 0) + 1])
         source.merge.note_flush(later.timestamp)
         if self._env.remote and (misses := later.misses()):
             batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)

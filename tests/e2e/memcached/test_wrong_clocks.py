@@ -167,7 +167,6 @@ def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_an
             cluster.wait_quiet()
             set_links(stepped, cluster, "down")
             assert there.call(b"flush_all") == b"OK\r\n"
-            time.sleep(1)  # the entries' clocks are ahead, and agree only within the delay of a message
             assert here.set(b"later", b"1") == b"STORED\r\n"
         set_links(stepped, cluster, "up")
         wait_for(lambda: at_store(stepped, b"mg k") == b"EN\r\n", 30, "the flush")
