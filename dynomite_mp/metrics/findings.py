@@ -293,7 +293,8 @@ def _service(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
 def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:
     if shards := ", ".join(row.shard for row in report.recoveries if row.state == LOSS):
         advice = "Check the application's data, or restore a backup. Then run `dynomite-mp recover --accept-loss`."
-        yield Finding(WARNING, "election", f"shard {shards} elected a leader without some committed writes", advice)
+        text = f"shard {shards} elected a leader without some committed writes, or could not merge some DC_ONE writes"
+        yield Finding(WARNING, "election", text, advice)
     elif report.unclean_elections:
         text = "has won an unclean election since its start, so acknowledged writes may be lost"
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")

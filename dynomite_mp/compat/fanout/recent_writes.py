@@ -24,6 +24,8 @@ class Last(NamedTuple):
     write: int = 0
     local_write: int = 0
     overwrite: int = 0
+    only_key: int = 0
+    """Of a local write that names no other key. With several keys, it may only have been read."""
 
 
 UNKNOWN: Final = Last()
@@ -82,13 +84,14 @@ class RecentWrites:
                 max(last.write, timestamp),
                 last.local_write if is_remote else max(last.local_write, timestamp),
                 max(last.overwrite, timestamp) if is_overwrite else last.overwrite,
+                last.only_key if is_remote or len(keys) > 1 else max(last.only_key, timestamp),
             )
         return True
 
     def written_since(self, unix_ms: int) -> KeyHashes:
         """Return the keys that this datacenter has written since then, as far as they are remembered."""
         tables, since = (self._keys, self._older_keys), unix_ms << 16
-        return KeyHashes(key for table in tables for key, last in table.items() if last.local_write > since)
+        return KeyHashes(key for table in tables for key, last in table.items() if last.only_key > since)
 
     def _is_new(self, write_id: int) -> bool:
         if write_id in self._ids or write_id in self._older_ids:

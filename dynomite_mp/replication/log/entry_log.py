@@ -17,6 +17,7 @@ from dynomite_mp.datastore.interface import ALL_KEYS as ALL_KEYS
 from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
+    AT_QUORUM,
     CHECKPOINT,
     COMMAND,
     EPOCH,
@@ -54,7 +55,7 @@ from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY as B
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, checkpointed_in, in_reply
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
-from dynomite_mp.replication.log.ports import Change, Changes, Disk
+from dynomite_mp.replication.log.ports import QUORUM_WRITE, Change, Changes, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
 
 log = logging.getLogger("dynomite_mp.io")
@@ -136,7 +137,8 @@ class ChangeTable(RebasedChanges):
         rows: dict[bytes, Change] = {}
         for seq, operation, keys in steps:
             if operation is not None and not _is_merged(operation):
-                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP]))
+                level = QUORUM_WRITE if operation[SOURCE] == AT_QUORUM else 0
+                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP], earlier_us=level))
                 continue
             for key in keys:
                 before = rows.get(key) or stored.get(key) or Change(0, 0)

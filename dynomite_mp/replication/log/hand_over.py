@@ -3,8 +3,11 @@
     1. the entries whose replies it gave without a majority, one request each; the leader merges them
     2. the whole values of the keys for which the leader has no merge rule
     3. the whole values of the keys in its table of changed keys, if its log has overflowed
-    4. all its keys, if its datastore predates the log, or if that table has overflowed too and the leader's has not
+    4. all its keys, if its datastore predates the log
     5. all its keys, if it cannot tell which ones it has written; the leader sets those aside that differ from its own
+
+A whole value is only set aside if it may have the effect of an uncommitted quorum write. A merge could otherwise keep a
+part of that transaction. memcached has no transactions, so its items are merged.
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
 interrupted can start again, with any leader, and merges each entry once.
@@ -127,11 +130,12 @@ class HandOver:
         self._has_gap = False
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
+        self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
         self._doubtful_cursor: int | None = None
-        self._doubtful: list[bytes] = []  # listed by that scan, and not yet sent
+        self._doubtful: list[bytes] = []  # to be compared, and not yet sent
         if not self._is_following and has_lost_entries(copy, fork):
             env.host.count("log_incomplete_merges")
-            self._doubt_all_keys()  # a merge of whole keys could bring a part of an uncommitted transaction
+            self._doubt_all_keys()
             log.error("shard %s: the damaged log has lost writes that were answered without a majority", shard.name)
 
     def _skip_flushed(self, place: int, after: int) -> int:
@@ -160,21 +164,23 @@ class HandOver:
         copy, self._has_gap = self._copy, True
         self._env.host.count("log_incomplete_merges")
         log.error(
-            "shard %s: the log does not have all writes of the partition, so whole keys are merged; of a key that both "
-            "sides wrote, only the later value stays. Raise hint_log_bytes_max",
+            "shard %s: the log does not have all writes of the partition, so whole keys are merged or set aside. "
+            "If it has overflowed, raise hint_log_bytes_max",
             self._name,
         )
         if (copy.has_position or copy.datastore.flush_rules) and copy.log.acknowledged_after <= self._after:
             self._changed_from = b""
-        elif copy.has_position and self._may_send_all:
-            self._cursor = 0
         else:
             self._doubt_all_keys()
 
     def _doubt_all_keys(self) -> None:
         copy, env = self._copy, self._env
-        if copy.has_position and env.peers.is_current(self._leader) and not env.limits.is_cache:
+        if copy.has_position and self._sets_aside:
             self._doubtful_cursor = 0
+            if not env.limits.is_cache:
+                copy.promise(has_lost_writes=True)  # no value shows a deletion
+        elif copy.has_position and self._has_gap and self._may_send_all:
+            self._cursor = 0
 
     @property
     def is_done(self) -> bool:
@@ -364,7 +370,7 @@ class HandOver:
             after, self._doubtful = yield from datastore.scan(self._doubtful_cursor or 0, COMPARED_AT_ONCE)
             self._doubtful_cursor = after or None
             return
-        keys = self._doubtful[: (yield from fitting(datastore, self._doubtful))]
+        keys = self._doubtful[: (yield from fitting(datastore, self._doubtful[:COMPARED_AT_ONCE]))]
         writes = existing(datastore, (yield from datastore.values(keys, False, self._env.wall_ms())))
         self._send_page((self._source, *Values(writes, dict.fromkeys(keys, 0), is_doubtful=True)))
         del self._doubtful[: len(keys)]
@@ -379,15 +385,15 @@ class HandOver:
         rows = self._copy.log.changes.page(start, KEYS_AT_ONCE)
         self._changed_from = max(rows) + b"\0" if rows else None
         is_damaged = self._copy.log.acknowledged_after > self._after
-        if is_damaged and self._has_gap and self._may_send_all:
-            self._cursor = 0
-        elif is_damaged and self._has_gap:
+        if is_damaged and self._has_gap:
             self._doubt_all_keys()
         for key, change in rows.items():
             if not self._copy.has_position and (key in self._replaced or self._outlives_flush(key)):
                 continue  # its last value has travelled in an entry, or is a pending flush
             in_gap = self._has_gap and change.seq > self._after and not key.startswith(RESERVED)
-            if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
+            if in_gap and change.needs_majority and key not in self._written and self._sets_aside:
+                self._doubtful.append(key)
+            elif in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
             if in_gap and self._copy.datastore.flush_rules:

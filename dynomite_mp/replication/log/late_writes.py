@@ -56,8 +56,8 @@ class Transaction(NamedTuple):
 compile_constructors(Transaction)
 
 
-def set_aside(writes: Sequence[Write], env: Environment) -> None:
-    env.host.set_aside(writes)
+def set_aside(writes: Sequence[Write], env: Environment, are_conflicts: bool = False) -> None:
+    env.host.set_aside(writes, are_conflicts)
     env.host.count("log_incomplete_merges")
     keys = [write[KEYS][0] for write in writes]
     log.error("old writes are set aside; run `dynomite-mp recover`: %.200r", keys)

@@ -176,11 +176,14 @@ class Merges:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, None, source)
 
     def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
-        """Keep the values that differ from the leader's, unless a write of the leader's side explains that."""
-        keys = [key for key in theirs if not merge.is_concurrent(key)]
+        """Keep the values that differ from the leader's. If the leader's side has written one, it may be just stale."""
+        conflicts = set(filter(merge.is_concurrent, theirs))
+        keys = [key for key in theirs if key not in conflicts]
         ours = by_first_key((yield from self._copy.datastore.values(keys, False, self._env.wall_ms())))
-        if changed := [write for key in keys if pack(theirs[key]) != pack(ours.get(key)) for write in theirs[key]]:
-            set_aside(changed, self._env)
+        changed = [key for key in keys if pack(theirs[key]) != pack(ours.get(key))]
+        for own, are_conflicts in (changed, False), (sorted(conflicts), True):
+            if own:
+                set_aside([write for key in own for write in theirs[key]], self._env, are_conflicts)
 
     def _add_flush(self, batch: Batch, request: Request, operation: Operation) -> None:
         source, (origin, number, _, reply, _, _) = self._source_of(request), operation

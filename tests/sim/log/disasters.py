@@ -413,6 +413,7 @@ class Disaster:
             self.problems.append(f"{len(gone)} keys are lost without an unclean election")
         replicas = (replica for machine in world.machines.values() for replica in machine.node.replicas.values())
         may_have_lost = world.counts["log_unclean_elections"] or "older_machine" in self.faults or self.declared
+        may_have_lost = may_have_lost or (not is_quorum and world.counts["log_incomplete_merges"])
         if any(one.copy.ballot.has_lost_writes for one in replicas) and not may_have_lost:
             self.problems.append("lost writes are reported without an unclean election")
 

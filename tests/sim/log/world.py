@@ -457,8 +457,9 @@ class Machine:
     def publish(self, messages):
         pass
 
-    def set_aside(self, writes):
-        self.world.counts.update(("set aside", command) for _, _, _, command, _, _ in writes)
+    def set_aside(self, writes, are_conflicts=False):
+        name = "set aside as a conflict" if are_conflicts else "set aside"
+        self.world.counts.update((name, command) for _, _, _, command, _, _ in writes)
 
     def on_strays(self, keys):
         raise AssertionError(f"no script writes {keys}")

@@ -59,4 +59,5 @@ def test_it_names_the_keys_that_this_datacenter_has_written_since_a_time():
     writes = {b"old": (1, False), b"new": (3, False), b"remote": (3, True)}
     for key, (unix_ms, is_remote) in writes.items():
         recent.admit([key], unix_ms << 16, key, CONFLICT_OVERWRITE, False, is_remote)
+    recent.admit([b"new", b"old"], 4 << 16, "SUNIONSTORE", CONFLICT_ORDERED, False, False)
     assert [key for key in writes if key in recent.written_since(2)] == [b"new"]

@@ -415,8 +415,8 @@ class LogService(LogHost):
         self._log_path.serve_reads(self._indexes[shard.name], is_readable)
         self._on_readable(all(self._readable.values()))
 
-    def set_aside(self, writes: Sequence[Write]) -> None:
-        append_writes(self._context.data_dir, map(self.commands.for_client, writes))
+    def set_aside(self, writes: Sequence[Write], are_conflicts: bool = False) -> None:
+        append_writes(self._context.data_dir, map(self.commands.for_client, writes), are_conflicts)
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config

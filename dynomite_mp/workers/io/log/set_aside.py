@@ -11,11 +11,12 @@ from typing import Final
 from dynomite_mp.ipc.bulletin import SET_ASIDE, RecoveryRow
 
 NAME: Final = "set-aside"
+CONFLICTS: Final = "set-aside-conflicts"
 
 
-def append_writes(data_dir: Path, commands: Iterable[bytes]) -> None:
+def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False) -> None:
     """Raises OSError, so that the outbox keeps writes for which the disk has no room."""
-    path = data_dir / NAME
+    path = data_dir / (CONFLICTS if are_conflicts else NAME)
     path.touch(0o600)
     size_bytes = path.stat().st_size
     try:
@@ -27,4 +28,6 @@ def append_writes(data_dir: Path, commands: Iterable[bytes]) -> None:
 
 
 def set_aside_rows(data_dir: Path) -> tuple[RecoveryRow, ...]:
-    return (RecoveryRow("", SET_ASIDE, reason=str(data_dir / NAME)),) if os.access(data_dir / NAME, os.F_OK) else ()
+    """Name one file at a time."""
+    paths = [data_dir / name for name in (NAME, CONFLICTS) if os.access(data_dir / name, os.F_OK)]
+    return tuple(RecoveryRow("", SET_ASIDE, reason=str(path)) for path in paths[:1])

@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.sim.log.runs import ask, partition, settle, started
-from tests.sim.log.scripts import leader_first, stored
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.runs import ask, partition, send, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.unit.replication.log.test_recovery import QUORUM
 
 
@@ -29,4 +30,29 @@ def test_a_minority_whose_log_has_lost_its_end_sets_those_keys_aside(lost, alone
     assert world.counts["log_incomplete_merges"]
     aside = sorted(name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside")
     assert aside == [b"k%d" % number for number in range(6 - lost, 6)]
+    conflicts = sorted(name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside as a conflict")
+    assert conflicts == [b"changed", b"deleted"] and replica_of(c).copy.ballot.has_lost_writes
     assert (stored(c, "deleted"), stored(c, "changed")) == (None, b"2")
+
+
+@pytest.mark.parametrize("gap", ["damage", "overflow", "overflow of the table"])
+def test_a_gap_in_the_log_merges_no_part_of_an_uncommitted_write(gap):
+    world = started(limits=None if gap == "damage" else Limits(log_bytes=3000, recent_bytes=500))
+    old, other, _ = leader_first(world)
+    ask(old, "MSET", "x", 1, "y", 1, **QUORUM)
+    heal = partition(world, [old.member])
+    send(old, (b"MSET", b"x", b"2", b"y", b"2"), "DC_QUORUM", lambda *_: None)
+    world.run(7)
+    assert stored(old, "x") == b"2"
+    for number in range(200):
+        assert ask(old, "INCR", f"k{number}" if "table" in gap else "k", level="DC_ONE") > 0
+    ask(other, "INCRBY", "y", 10, **QUORUM)
+    world.run(2)
+    if gap == "damage":
+        old.kill()
+        old.disk(world.shards[0]).records("entries").items[-5] = (b"damaged", 1)
+        old.start()
+    heal()
+    settle(world)
+    assert world.counts["log_incomplete_merges"]
+    assert [stored(old, key) for key in "xy"] == [b"1", b"11"]
