@@ -173,6 +173,9 @@ class FlushRules(Protocol):
     def replaces(self, write: Write) -> bool:
         """Whether its client has replaced, deleted or invalidated the value, or has found none."""
 
+    def is_increment(self, write: Write) -> bool:
+        """Whether it is repeated on the other side's value, like an increment or an append."""
+
     def deletion(self, key: bytes) -> Write:
         """Return the overwrite for a key of which neither side has the right value."""
 

@@ -65,6 +65,9 @@ class Keyspace:
     def replaces(self, write: Write) -> bool:
         return write[KIND] in (OVERWRITE, CREATE, MODIFY) and (self.is_whole(write) or is_invalidation(write))
 
+    def is_increment(self, write: Write) -> bool:
+        return bool(repetition_in(write))
+
     def deletion(self, key: bytes) -> Write:
         return OVERWRITE, 0, (key,), deletion(key), b"", 0
 

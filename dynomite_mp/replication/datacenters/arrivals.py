@@ -24,12 +24,14 @@ WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import filterfalse
 from typing import Final
 
-from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.interface import FlushRules, Job
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
+    CREATE,
     DEADLINE,
     EXPECT,
     EXPECTED,
@@ -55,6 +57,7 @@ from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
     WANTED_IS_NEEDED,
     WANTED_LIFETIME,
+    Mark,
     Marks,
     Seen,
     copied_reply,
@@ -82,15 +85,16 @@ Merged = tuple[Sequence[Write], int, bytes, int]
 
 class Arrivals:
     """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
-    places that answer no request. `supplied`: see Supplier.last_read."""
+    places that answer no request. `supplied`: see Supplier.last_read. `step`: see EntryClock."""
 
     def __init__(
         self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], supplied: int,
-        *, is_filling: bool,
+        step: int, *, is_filling: bool,
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling, self._supplied = is_filling, supplied
+        self._is_filling, self._supplied, self._step = is_filling, supplied, step
+        self._latest: dict[bytes, tuple[int, int]] = {}  # see `_latest_of`
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
@@ -117,6 +121,29 @@ class Arrivals:
         operations += values
         has_clock = all(timestamp == entry.clock for _, timestamp, _, _ in operations[:1])
         return operations if has_clock else [([], entry.clock, b"", FROM_REMOTE), *operations]
+
+    def delete_unordered(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
+        """Delete a cache's items of which a write may have won only because this log's clock has stepped ahead."""
+        rules, deleted = self._datastore.flush_rules, {}
+        if rules is None or entry.seen.get(self._own, 0) >= self._step:
+            return []
+        for write in (one for one in writes if one[KIND] in (OVERWRITE, CREATE, MODIFY)):
+            for key in filterfalse(rules.outlives_flush, write[KEYS]):
+                written, replaced = self._latest_of(entry, key, rules)
+                if (replaced if rules.is_increment(write) else written) > entry.clock:
+                    deleted[key], self.to_send[key] = rules.deletion(key), (True, WHOLE)
+                    self._merger.expected[key] = None
+                    self._merger.to_want.pop(key, None)
+        return [(list(deleted.values()), entry.clock, b"", FROM_REMOTE)] if deleted else []
+
+    def _latest_of(self, entry: Arrived, key: bytes, rules: FlushRules) -> tuple[int, int]:
+        """Return the clocks of the key's last concurrent write, and of the last one that has replaced the value."""
+        if key not in self._latest:
+            items = (self._window.keys.get(key) or KeyWindow()).unseen(entry.origin, entry.seen)
+            marks = self._marks.get(key, Marks()).unseen({**entry.seen, entry.origin: entry.number})
+            marks += [Mark(0, one.clock, one.clock * rules.replaces(one.write)) for one in items] or [Mark(0)]
+            self._latest[key] = max(one.clock for one in marks), max(one.overwritten for one in marks)
+        return self._latest[key]
 
     def _merge_run(
         self, entry: Arrived, writes: Sequence[Write], values: list[Merged], *, has_marks: bool
@@ -190,7 +217,10 @@ class Arrivals:
             theirs = Marks.unpacked(packed)
             others = owners(key) if has_lost_write(page, theirs, self._own) else ()
             both_wait = theirs.supplier in self._absent and key in self._missing.keys
+            is_unordered = self._is_unordered(page, key, theirs)
             verdict = self._judge(page, key, theirs, window)
+            if is_unordered and verdict.marks is not None:
+                verdict = verdict._replace(takes=True, sends=True, deletes=True)
             if both_wait and verdict == Verdict(sends=True):
                 self._stale[key] = list(writes)
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
@@ -211,6 +241,16 @@ class Arrivals:
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _is_unordered(self, page: Page, key: bytes, theirs: Marks) -> bool:
+        """Like `delete_unordered`, for a copied value. Its source may already have let the other write win."""
+        rules = self._datastore.flush_rules
+        if rules is None or rules.outlives_flush(key) or page.values.floor.get(self._own, 0) >= self._step:
+            return False
+        assert self._sender is not None
+        written, _ = self._latest_of(self._sender, key, rules)
+        latest = max([written, *(one.clock for one in theirs.writes.values())])
+        return page.mode is Mode.MERGES and any(0 < one.clock < latest for one in theirs.unseen(page.mine))
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
         ours, (asked, _) = self._marks[key], self._missing.keys.get(key, (0, 0))

@@ -72,14 +72,15 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
         self._env, self._name, self._copy = env, shard.name, copy
-        self._entry_clock = EntryClock(env.wall_us, env.monotonic_us, env.confirmed_us)
+        self._is_cache = copy.datastore.flush_rules is not None
+        self._entry_clock = EntryClock(env.host.wall_us, env.monotonic_us, is_cache=self._is_cache)
         self._positions = positions = Positions(env, shard, copy)
         self.shippers = [Shipper(env, shard, copy, positions, one) for one in positions.remote.values()]
         self._by_place = {one.remote.place: one for one in self.shippers}
         self.history = MergeHistory(env, copy, env.host.disk(shard), positions)
         self.catch_up = CatchUp(env, shard, copy, positions, self.shippers)
         self._supplier = Supplier(env, copy, positions)
-        self.flushes = Flushes(env, shard, copy, positions)
+        self.flushes = Flushes(env, shard, copy, positions, self._entry_clock)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
         self._rank = sorted([env.datacenter, *env.remote]).index(env.datacenter) % RANKS
@@ -97,7 +98,6 @@ class Peering:
         self._fork: int | None = None  # another datacenter has merged other entries behind this one
         self._inherited = copy.log.last  # the last entry of earlier leaders
         self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
-        self._is_cache = copy.datastore.flush_rules is not None
         self.is_behind = len(shard.members) == 1 or (self._is_cache and not copy.has_position)
         self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
 
@@ -115,7 +115,7 @@ class Peering:
         copy = self._copy
         self._written = copy.log.number_of(copy.log.last)
         for newest in map(entry_of, copy.log.read(copy.log.last, 0)):
-            self._clock = newest.clock
+            self._clock = self._entry_clock.resume(newest)
             self._written = self._written if newest.is_sent else newest.seen.get(WRITTEN, self._written)
         if has_lost_position:
             of_keys = yield from self.catch_up.origins_of_keys()
@@ -162,12 +162,13 @@ class Peering:
         has_moved = max(entry.origins, default=0) >= HOME
         self._env.has_update |= has_moved
         seen = {**self._positions.seen(origins), **self._positions.flushes_in(origins), WRITTEN: self._written}
+        seen |= self._entry_clock.note(self._clock, number := entry.term << SEQ_BITS | entry.seq)
         if has_update := has_moved or len(writes) < len(entry.operations):
-            self._written = entry.term << SEQ_BITS | entry.seq
+            self._written = number
             self.history.own_writes = sum(len(one[WRITES]) for one in entry.operations) - sum(map(len, writes))
-        if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES:
+        if is_sent := is_sent or has_update or self._quiet_bytes >= QUIET_BYTES or self._entry_clock.step == number:
             self._quiet_bytes, self.last_sent = 0, entry.seq
-        return entry._replace(clock=self._clock, seen=seen | self._entry_clock.ahead(self._clock), is_sent=is_sent)
+        return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
 
     @property
     def _has_sent_last(self) -> bool:
@@ -198,7 +199,7 @@ class Peering:
             known = shipper.target, shipper.incarnation
             shipper.find_receiver()
             if shipper.status and self._copy.ballot.log_id:
-                self.flushes.hear(shipper.status.origins)
+                self.flushes.hear(shipper.status.origins, shipper.status.origins)
                 self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
         self.is_behind = self.is_behind and self._misses_writes()
@@ -400,11 +401,9 @@ class Peering:
     def _may_merge(self, origin: int, request: Request, mine: Seen, has: Callable[[int, int], bool]) -> bool:
         if request.number <= self._copy.origins.get(origin, 0):
             return True
-        if (moves := request.payload[messages.REMOTE_MOVES]) and not self.flushes.hear(moves):
+        moves, seen = request.payload[messages.REMOTE_MOVES], self._vector(origin, request)
+        if (moves and not self.flushes.hear(moves, seen)) or self.catch_up.replaces(origin, request.number):
             return False
-        if self.catch_up.replaces(origin, request.number):
-            return False
-        seen = self._vector(origin, request)
         return all(has(one, last) for one, last in seen.items() if one != origin and last > mine.get(one, 0))
 
     def _vector(self, origin: int, request: Request) -> Seen:
@@ -420,8 +419,8 @@ class Peering:
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
-        window, supplied = self.history.window, self._supplier.last_read
-        return Arrivals(self._copy, window, own, self._env.host, absent, supplied, is_filling=is_filling)
+        window, supplied, step = self.history.window, self._supplier.last_read, self._entry_clock.unseen_step(0)
+        return Arrivals(self._copy, window, own, self._env.host, absent, supplied, step, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
@@ -449,7 +448,7 @@ class Peering:
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
         if page is None:
-            return (yield from arrivals.merge(entry, runs, marks))
+            return (yield from arrivals.merge(entry, runs, marks)) + arrivals.delete_unordered(entry, writes)
         is_last, values = page
         known = {**self._copy.origins, **origins}
         sync = sync_of(known, origin)

@@ -18,7 +18,7 @@ from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.write_times import Run
+from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -26,7 +26,10 @@ from dynomite_mp.replication.log.shards import Shard
 
 
 class Flushes:
-    def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions) -> None:
+    def __init__(
+        self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions, clock: EntryClock
+    ) -> None:
+        self._clock = clock
         self._env, self._copy, self._shard, self._positions = env, copy, shard, positions
         shards = {positions.place: shard} | {place: one.shard for place, one in positions.remote.items()}
         self._shards = {slot(Slot.FLUSH, place): one for place, one in shards.items()}
@@ -38,12 +41,13 @@ class Flushes:
     def latest(self, origins: Mapping[int, int]) -> int:
         return max(self._positions.flushes_in(origins).values(), default=0)
 
-    def hear(self, origins: Mapping[int, int]) -> bool:
-        """Take note of another shard's flushes. Return whether this one has carried all of them out."""
+    def hear(self, origins: Mapping[int, int], seen: Mapping[int, int]) -> bool:
+        """Take note of another shard's flushes and positions. Return whether this one has carried all of them out."""
         told = self._positions.flushes_in(origins).items()
         new = {name: timestamp for name, timestamp in told if timestamp > self._copy.origins.get(name, 0)}
         for name in new.keys() - self._due.keys():
-            self._due[name] = LaterKeys(self._env, self._copy, new[name])
+            step = self._clock.unseen_step(seen.get(self._positions.origin, 0))
+            self._due[name] = LaterKeys(self._env, self._copy, new[name], step=step)
         return not new
 
     def next_job(self) -> Job[None] | None:

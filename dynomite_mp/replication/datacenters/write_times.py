@@ -18,8 +18,11 @@ from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY
 
 AHEAD: Final = RESET | 3
 """In Entry.seen: by how much the entry's clock is ahead of the wall clock. It is odd, like an origins.Slot."""
+STEP: Final = RESET | 5
+"""In Entry.seen of a cache: EntryClock.step."""
 NOISE_US: Final = 1000
 FAR_US: Final = 1_000_000
+NEXT_ENTRY: Final = 1 << 62
 
 Run = tuple[int, Sequence[Write]]
 """A time, and consecutive writes that have it."""
@@ -30,29 +33,53 @@ class EntryClock:
 
     If it only counted entries then, the busier datacenter would win every conflict.
 
-    It follows a step of the wall clock only when another clock confirms that. It never goes back, so a wrong step would
-    win conflicts long after its correction.
+    Another datacenter adopts this clock with the next entry. Until then, its later writes would lose to earlier ones of
+    this log, although both wall clocks are right. A cache therefore ends those conflicts with a miss.
     """
 
-    def __init__(self, wall: Callable[[], int], monotonic: Callable[[], int], confirmed: Callable[[], int]) -> None:
-        self._wall, self._monotonic, self._confirmed = wall, monotonic, confirmed
-        self._reading_us = self._read_at_us = self._wall_us = 0
+    def __init__(self, wall: Callable[[], int], monotonic: Callable[[], int], *, is_cache: bool) -> None:
+        self._wall, self._monotonic, self._is_cache = wall, monotonic, is_cache
+        self._reading_us = self._read_at_us = self._wall_us = self._ahead_us = 0
+        self.step = 0
+        """The number of the last entry whose clock has stepped ahead of the wall clock."""
+
+    def resume(self, newest: Entry) -> int:
+        """Continue behind an entry, and return its clock."""
+        self._ahead_us, self.step = newest.seen.get(AHEAD, 0), newest.seen.get(STEP, 0)
+        self.read(newest.clock)
+        return newest.clock
 
     def read(self, least_us: int) -> int:
-        confirmed_us, wall_us, monotonic_us = self._confirmed(), self._wall(), self._monotonic()
+        wall_us, monotonic_us = self._wall(), self._monotonic()
         passed_us, self._read_at_us, self._wall_us = monotonic_us - self._read_at_us, monotonic_us, wall_us
-        self._reading_us = max(least_us, confirmed_us, self._reading_us + passed_us // 2)
+        self._reading_us = max(least_us, wall_us, self._reading_us + passed_us // 2)
         return self._reading_us
 
-    def ahead(self, clock: int) -> dict[int, int]:
-        """Return what an entry must store, so that the timestamps of its late writes can be converted."""
-        return {AHEAD: clock - self._wall_us} if clock > self._wall_us + NOISE_US else {}
+    def unseen_step(self, seen: int) -> int:
+        """Return `step` if it is behind that entry, and otherwise 0."""
+        step = NEXT_ENTRY if self._is_cache and self._is_step(self.read(0)) else self.step
+        return step if step > seen else 0
+
+    def _is_step(self, clock: int) -> bool:
+        return self._is_cache and clock - self._wall_us > self._ahead_us + FAR_US
+
+    def note(self, clock: int, number: int) -> dict[int, int]:
+        """Return what a new entry must store. With AHEAD, the timestamps of its late writes can be converted."""
+        self.step, self._ahead_us = number if self._is_step(clock) else self.step, clock - self._wall_us
+        ahead = {AHEAD: self._ahead_us} if self._ahead_us > NOISE_US else {}
+        return ahead | {STEP: self.step} if self.step else ahead
 
 
 def clock_at(timestamp: int, entry: Entry) -> int:
     """Return what the clock of that entry's log has shown at a time of the wall clock, or a little more."""
     wall_us = entry.clock - entry.seen.get(AHEAD, 0)
     return max(timestamp, entry.clock - (wall_us - timestamp) // 2) if entry.clock > wall_us + FAR_US else timestamp
+
+
+def wall_time(entry: Entry, timestamp: int, source: int) -> int:
+    """Return an operation's time by the wall clock. Another datacenter's timestamps can be far ahead of that."""
+    ahead_us = entry.seen.get(AHEAD, 0) if timestamp and source in (FROM_REMOTE, FROM_REMOTE_VALUE) else 0
+    return timestamp - ahead_us if ahead_us > FAR_US and timestamp > entry.clock - ahead_us else timestamp
 
 
 def timed_operations(entry: Entry) -> Iterator[tuple[Operation, int, int]]:

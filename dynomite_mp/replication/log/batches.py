@@ -305,7 +305,7 @@ class Batches:
     def _add_command(self, batch: Batch, work: Work, origin: int, request: Request) -> None:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
         if work.has_other_keys and self._merges_flushes:
-            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock()
+            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock(batch)
             self._merges.add_own_flush(batch, work, origin, request, source, clock)
         else:
             batch.add(work, origin, request.number, batch.started_us, None, source)
@@ -314,9 +314,9 @@ class Batches:
             self._overwrites.note(overwritten, batch.started_us, origin, False)
             batch.overwrites.append((origin, batch.started_us, False, overwritten))
 
-    def _isolated_clock(self) -> int:
+    def _isolated_clock(self, batch: Batch) -> int:
         """Return an isolated entry's clock. Clocks rise within a log, even if another datacenter's is ahead."""
-        return max(self._env.confirmed_us(), self._last_clock + RANKS)
+        return max(batch.started_us, self._last_clock + RANKS)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
@@ -479,7 +479,7 @@ class Batches:
             batch.entry = self._exchange.with_clock(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
             seen = remote_origins(origins) | self._positions.flushes_in(origins)
-            self._last_clock = self._isolated_clock()
+            self._last_clock = self._isolated_clock(batch)
             batch.entry = batch.entry._replace(clock=self._last_clock, seen=seen, is_sent=True)
 
 

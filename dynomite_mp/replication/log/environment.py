@@ -39,7 +39,6 @@ class Environment:
         are then waiting in its sockets."""
         self._read_us = host.monotonic_us()
         self._offset_us = host.wall_us() - self._read_us
-        peers.confirmed_offset_us(self._offset_us)
         self.busy_until_ms = 0.0
         self.irreplaceable: set[str] = set()
         """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
@@ -76,7 +75,6 @@ class Environment:
             self.has_update = True
         if abs(offset_us - self._offset_us) > self._skew_us:
             self.clock_jumps += 1
-            self.peers.confirmed_offset_us(self._offset_us)
             self.peers.note_own_jump(offset_us - self._offset_us)
             if offset_us < self._offset_us:
                 self.stepped_back_from_ms = max(self.stepped_back_from_ms, (now_us + self._offset_us) // 1000)
@@ -107,11 +105,6 @@ class Environment:
 
     def wall_ms(self) -> int:
         return self.wall_us() // 1000
-
-    def confirmed_us(self) -> int:
-        """Return the wall clock for timestamps that other datacenters compare; see write_times.EntryClock."""
-        wall_us, now_us = self.wall_us(), self.monotonic_us()
-        return now_us + self.peers.confirmed_offset_us(wall_us - now_us)
 
     def clock_error_us(self) -> int:
         return 0 if self.irreplaceable else self.peers.clock_error_us(self._offset_us)

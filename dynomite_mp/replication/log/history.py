@@ -43,6 +43,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
+from dynomite_mp.replication.datacenters.write_times import wall_time
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
@@ -229,7 +230,8 @@ class Merge:
 
     def _read(self, entry: Entry) -> Iterator[Note]:
         absent = set(entry.absent)
-        for origin, number, timestamp, _, writes, source in entry.operations:
+        for origin, number, stamped, _, writes, source in entry.operations:
+            timestamp = wall_time(entry, stamped, source)
             insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
                 self._oldest_us = timestamp

@@ -16,7 +16,7 @@ from dynomite_mp.protocol.log.entries import (
     entry_of,
 )
 from dynomite_mp.replication.datacenters.marks import Marks
-from dynomite_mp.replication.datacenters.write_times import timed_operations
+from dynomite_mp.replication.datacenters.write_times import AHEAD, timed_operations, wall_time
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -27,11 +27,15 @@ ROWS_AT_ONCE: Final = 2000
 
 class LaterKeys:
     """`fork`: the flush is an isolated leader's, which had the entries up to that one. None: another datacenter's.
+    `step`: see EntryClock.unseen_step. Only the wall clock since that entry can then be compared with the flush.
 
     A copied value has an unknown age, so it keeps no key. In a cache, a miss is better than a flushed value.
     """
 
-    def __init__(self, env: Environment, copy: LocalCopy, timestamp: int, fork: int | None = None) -> None:
+    def __init__(
+        self, env: Environment, copy: LocalCopy, timestamp: int, fork: int | None = None, step: int = 0
+    ) -> None:
+        self._step = step
         assert copy.datastore.flush_rules is not None
         self.timestamp, self._log, self._rules = timestamp, copy.log, copy.datastore.flush_rules
         self._env, self._is_remote, self._fork = env, fork is None, fork or 0
@@ -64,6 +68,8 @@ class LaterKeys:
     def _is_later(self, row: Change) -> bool:
         """Only a row's timestamps show a late write. They are by the wall clock, which may have stepped, and so
         cannot be compared with a flush that is ahead of it."""
+        if self._step:
+            return self._log.number_of(row.replaced_seq) >= self._step and row.replaced_us >= self.timestamp
         if self._is_remote:
             is_later = any(one.overwritten >= self.timestamp for one in Marks.unpacked(row.marks).writes.values())
             if not is_later or self.timestamp > self._env.wall_us():
@@ -72,7 +78,9 @@ class LaterKeys:
 
     def _note(self, entry: Entry) -> None:
         for (_, _, timestamp, _, writes, source), time, _ in timed_operations(entry):
-            when = time if self._is_remote else timestamp  # the entries' clock can be ahead of the wall clock
+            when = time if self._is_remote else wall_time(entry, timestamp, source)
+            if self._step:
+                when = time - entry.seen.get(AHEAD, 0) if self._log.number_of(entry.seq) >= self._step else 0
             is_late = source != FROM_REMOTE and when < self.timestamp <= entry.clock
             note = self._keys.update if when >= self.timestamp else self._keys.difference_update
             note_late = self._late.update if is_late else self._late.difference_update

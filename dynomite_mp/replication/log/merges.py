@@ -192,9 +192,8 @@ class Merges:
         batch.add(self._executor.prepare_writes([later.flush()]), origin, number, later.timestamp, reply, name)
         shared = [entry_of(one).clock + 1 for one in self._copy.log.read(request.since, 0)]
         own = slot(Slot.FLUSH, self._place)  # it stays if this side has flushed later
-        timestamp = later.timestamp - max(self._env.wall_us() - self._env.confirmed_us(), 0)
-        clocks = [clock_at(timestamp, entry_of(one)) for one in self._copy.log.read(self._copy.log.last, 0)]
-        batch.origins[own] = max(timestamp, *clocks, *shared or [self._copy.origins.get(own, 0) + 1])
+        clocks = [clock_at(later.timestamp, entry_of(one)) for one in self._copy.log.read(self._copy.log.last, 0)]
+        batch.origins[own] = max(later.timestamp, *clocks, *shared or [self._copy.origins.get(own, 0) + 1])
         source.merge.note_flush(later.timestamp)
         if self._env.remote and (misses := later.misses()):
             batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)

@@ -59,7 +59,6 @@ class Peer:
     statuses: dict[str, Status] = field(default_factory=dict)
     newest_boot: int = 0
     newest_offset_us: int = 0  # of its wall clock from its monotonic one
-    first_offset_us: int = 0  # the same in the first heartbeat of that boot
     newest_sent_us: int = 0
     """Boot and time of its last heartbeat."""
     said: object = None
@@ -115,7 +114,6 @@ class Peers:
         self.changes = 0
         """Rises with each change of a route or a status, apart from the progress of replicas that have a leader."""
         self._has_changed = False
-        self._confirmed_us: int | None = None
 
     def note_link(self, member: str, is_linked: bool, has_ended: bool, now_ms: float) -> None:
         peer = self.all[member]
@@ -146,7 +144,6 @@ class Peers:
             return False  # it was overtaken on another route
         if heartbeat.boot != peer.newest_boot:
             peer.breaks_ms.clear()
-            peer.first_offset_us = heartbeat.wall_us - heartbeat.sent_us
         peer.newest_boot, peer.newest_sent_us = heartbeat.boot, heartbeat.sent_us
         peer.newest_offset_us = heartbeat.wall_us - heartbeat.sent_us
         peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
@@ -248,25 +245,6 @@ class Peers:
     def lowest_offset_us(self, member: str) -> int:
         """Return at most that difference, for a node that has been heard."""
         return max(self.all[member].lowest_us)
-
-    def confirmed_offset_us(self, own_offset_us: int) -> int:
-        """Return this node's wall clock minus its monotonic clock, without the steps that no other clock confirms.
-
-        The clocks of a datacenter often have one source and step together, so their steps confirm nothing.
-        """
-        before_us, limit_us = self._confirmed_us, self._limits.skew_ms * 1000
-        self._confirmed_us = own_offset_us
-        if before_us is None or abs(own_offset_us - before_us) <= limit_us:
-            return own_offset_us
-        heard = [one for one in self.all.values() if one.lowest_us]
-        remote = [max(one.lowest_us) for one in heard if one.is_remote]
-        local = [one.lowest_us[-1] - one.newest_offset_us + one.first_offset_us for one in heard if not one.is_remote]
-        if remote:
-            near = [one for one in local if abs(own_offset_us - one) <= limit_us]
-            nearest_us = min(max(own_offset_us, min(before_us, *remote)), max(before_us, *remote))
-            if not near and abs(own_offset_us - nearest_us) > limit_us:
-                self._confirmed_us = nearest_us if abs(nearest_us - before_us) > limit_us else before_us
-        return self._confirmed_us
 
     def clock_error_us(self, own_offset_us: int) -> int:
         """Return by how much this node's clock is ahead of most others, or behind if negative; 0: it is within the

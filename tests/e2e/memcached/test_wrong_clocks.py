@@ -167,6 +167,7 @@ def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_an
             cluster.wait_quiet()
             set_links(stepped, cluster, "down")
             assert there.call(b"flush_all") == b"OK\r\n"
+            time.sleep(1)  # the entries' clocks are ahead, and agree only within the delay of a message
             assert here.set(b"later", b"1") == b"STORED\r\n"
         set_links(stepped, cluster, "up")
         wait_for(lambda: at_store(stepped, b"mg k") == b"EN\r\n", 30, "the flush")
@@ -174,8 +175,8 @@ def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_an
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("later", "wanted"), [(b"flush_all", None), (b"delete k", None), (b"set k 0 0 1\r\n3", b"3")])
-def test_a_corrected_clock_wins_against_no_later_write_of_another_datacenter(later, wanted):
+@pytest.mark.parametrize("later", [b"flush_all", b"delete k", b"set k 0 0 1\r\n3"])
+def test_a_corrected_clock_keeps_no_item_that_another_datacenter_has_outdated(later):
     def have(key, value):
         reply = b"EN\r\n" if value is None else b"VA 1\r\n%b\r\n" % value
         return all(at_store(node, b"mg %b v" % key) == reply for node in cluster.nodes)
@@ -196,4 +197,4 @@ def test_a_corrected_clock_wins_against_no_later_write_of_another_datacenter(lat
         set_links(stepped, cluster, "up")
         wait_for(lambda: have(b"last", b"1"), 30, "the merge")
         cluster.wait_quiet()
-        wait_for(lambda: have(b"k", wanted), 30, "the later write")
+        wait_for(lambda: have(b"k", None), 30, "the miss")

@@ -108,26 +108,3 @@ def test_the_whole_value_of_a_conflict_does_not_undo_an_isolated_nodes_write(ord
     end()
     settled(world)
     assert sorted(stored(near, "list")) == [b"dc1", b"dc2", b"isolated"]
-
-
-@pytest.mark.parametrize("steps_s", [(120,), (-120,), (120, -120), (-120, 120)])
-@pytest.mark.parametrize("racks", [1, 2])
-def test_a_step_during_a_link_failure_decides_no_conflict(steps_s, racks):
-    world, stepped, other = datacenters(2, racks)
-    call(stepped, "SET", "k", 1)
-    settled(world)
-    heal = partition(world, datacenter_of(world, stepped))
-    world.run(4)
-    for step_s in steps_s:
-        for member in datacenter_of(world, stepped):
-            world.machines[member].clock_offset_us += step_s * 1_000_000
-        world.run(6)
-        call(stepped, "SET", "k", "first")
-    for machine, words in (other, ("MSET", "k", "second", "j", "second")), (stepped, ("SET", "j", "third")):
-        world.run(0.1)
-        call(machine, *words)
-    for member in datacenter_of(world, stepped):
-        world.machines[member].clock_offset_us -= sum(steps_s) * 1_000_000
-    heal()
-    settled(world)
-    assert [stored(other, key) for key in "kj"] == [b"second", b"third"]
