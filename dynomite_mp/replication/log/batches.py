@@ -55,7 +55,6 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import REPLY_BYTES_KEPT, StoredReplies, shortened
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
@@ -63,6 +62,7 @@ from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.slow_requests import SlowRequests, log_results
+from dynomite_mp.replication.log.stored_replies import REPLY_BYTES_KEPT, StoredReplies, shortened
 from dynomite_mp.replication.log.unlogged_overwrites import UnloggedOverwrites
 
 LOADED_PER_WRITE: Final = 2  # reading so many writes of the history from the disk costs as much as merging one

@@ -55,7 +55,7 @@ from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY as B
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, checkpointed_in, in_reply
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
-from dynomite_mp.replication.log.ports import QUORUM_WRITE, Change, Changes, Disk
+from dynomite_mp.replication.log.ports import Change, Changes, Disk
 from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
 
 log = logging.getLogger("dynomite_mp.io")
@@ -137,26 +137,29 @@ class ChangeTable(RebasedChanges):
         rows: dict[bytes, Change] = {}
         for seq, operation, keys in steps:
             if operation is not None and not _is_merged(operation):
-                level = QUORUM_WRITE if operation[SOURCE] == AT_QUORUM else 0
-                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP], earlier_us=level))
+                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP]))
                 continue
             for key in keys:
                 before = rows.get(key) or stored.get(key) or Change(0, 0)
                 rows[key] = _merged_row(seq, operation, before) if operation else before._replace(seq=seq)
-        return self._with_replacements(page, rows) if self._datastore and self._datastore.flush_rules else rows
+        return self._with_replacements(page, rows)
 
     def _with_replacements(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
-        """Add when each value of a cache was replaced. A later touch or increment must not make an old value win."""
+        """Add when each value was replaced, so that a later touch or increment makes no old value win. Also add the
+        last quorum write whose effect the value has."""
         latest: dict[bytes, tuple[int, int]] = {}
+        quorum: dict[bytes, int] = {}
         for entry in page:
-            for _, _, timestamp, _, writes, _ in filter(itemgetter(TIMESTAMP), entry.operations):
-                keys = (key for write in unkept(writes) if self.replaces(write) for key in write[KEYS])
+            for _, _, timestamp, _, writes, source in filter(itemgetter(TIMESTAMP), entry.operations):
+                keys = [key for write in unkept(writes) if self.replaces(write) for key in write[KEYS]]
                 latest |= dict.fromkeys(keys, (entry.seq, timestamp))
-        latest |= {key: (row.replaced_seq, row.replaced_us) for key, row in self.get(rows.keys() - latest).items()}
-        for key in rows.keys() & latest:
-            seq, timestamp = latest[key]
-            rows[key] = rows[key]._replace(replaced_seq=seq, replaced_us=timestamp)
-        return rows
+                if source == AT_QUORUM:
+                    keys = [key for write in unkept(writes) for key in write[KEYS]]
+                quorum |= dict.fromkeys(keys, entry.seq if source == AT_QUORUM else 0)
+        for key, row in self.get(rows.keys() - latest).items():
+            latest[key] = row.replaced_seq, row.replaced_us
+            quorum.setdefault(key, row.quorum_seq)
+        return {key: Change(*row[:5], *latest.get(key, (0, 0)), quorum.get(key, 0)) for key, row in rows.items()}
 
     def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
         """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""

@@ -305,21 +305,22 @@ class Follower:
     def _begin_sync(self, log_info: LogInfo, passes: Sequence[Pass]) -> Job[None]:
         """Begin a sync. The replica keeps its keys, and loses only its position.
 
-        A cache needs a sync after every restart. So it keeps its log if the leader's continues it. Otherwise a rolling
-        restart would leave no replica with the writes that another datacenter is missing."""
+        A datastore without files needs a sync after every restart. So it keeps its log if the leader's continues it.
+        Otherwise a rolling restart would leave no replica with the writes that another datacenter or a merge needs."""
         copy, is_full = self._copy, passes[0].which is Keys.ALL
         log.warning("shard %s: %s begins", self._name, "a full sync" if is_full else "a sync of the changed keys")
         self._env.host.count("log_full_syncs", is_full)
         self._env.has_update = True
         self._renew_origin()
         dirty = () if is_full else list(copy.dirty)
+        is_emptied = copy.contents is Contents.LOST and not copy.remains  # else one of those entries may be the cause
         copy.mark_lost(Remains.PART)
         self._copier.stop()
         self._source.end_scans()
         copy.commit, copy.origins, copy.expired_ms = 0, {}, 0 if is_full else copy.expired_ms
         yield from copy.save()
         fork = copy.log.common(log_info.terms, log_info.last)
-        if copy.datastore.flush_rules and fork and fork + 1 >= max(log_info.first, copy.log.first):
+        if (is_emptied or copy.datastore.flush_rules) and fork and fork + 1 >= max(log_info.first, copy.log.first):
             copy.log.truncate(fork)
         else:
             copy.log.reset(log_info.terms, log_info.last)

@@ -132,6 +132,7 @@ class HandOver:
         self._cursor = 0 if ballot.has_prior_keys else None
         self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
         self._doubtful_cursor: int | None = None
+        self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have
         self._doubtful: list[bytes] = []  # to be compared, and not yet sent
         if not self._is_following and has_lost_entries(copy, fork):
             env.host.count("log_incomplete_merges")
@@ -216,7 +217,9 @@ class HandOver:
         if self._copy.has_position:  # else the datastore does not have the whole values
             operations = pending.payload[MERGE_OPERATIONS]
             unknown = (key for operation in operations for write in operation[WRITES] for key in write[KEYS])
-            self._wanted |= dict.fromkeys(unknown if reply is None else unpack(reply))
+            self._wanted |= dict.fromkeys(keys := list(unknown if reply is None else unpack(reply)))
+            rows = self._copy.log.changes.get(keys) if self._has_gap and self._sets_aside else {}
+            self._uncommitted.update(key for key, row in rows.items() if row.quorum_seq > self._fork)
 
     def _stored(self, pending: Pending, reply: bytes | None) -> None:
         """Handle the leader's reply to a page of keys. This replica will delete the keys that the leader is missing, so
@@ -276,6 +279,8 @@ class HandOver:
             self._changed_from = b""
         self._read = max(page[-1].seq if page else 0, self._read)
         for entry in page or ():
+            quorum = (one[WRITES] for one in entry.operations if one[SOURCE] == AT_QUORUM and self._sets_aside)
+            self._uncommitted.update(key for writes in quorum for write in writes for key in write[KEYS])
             early = [one for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
             if operations := [self._at_leader(one) for one in map(_whole, early) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
@@ -325,6 +330,11 @@ class HandOver:
             return
         if self._changed_from is not None and not self._wanted:
             self._want_changed(self._changed_from)
+            yield from datastore.pause()
+            return
+        if uncommitted := sorted(key for key in self._uncommitted if key in self._wanted):
+            self._doubtful += uncommitted
+            self._wanted = {key: None for key in self._wanted if key not in self._uncommitted}
             yield from datastore.pause()
             return
         is_wanted = bool(self._wanted)
@@ -391,9 +401,9 @@ class HandOver:
             if not self._copy.has_position and (key in self._replaced or self._outlives_flush(key)):
                 continue  # its last value has travelled in an entry, or is a pending flush
             in_gap = self._has_gap and change.seq > self._after and not key.startswith(RESERVED)
-            if in_gap and change.needs_majority and key not in self._written and self._sets_aside:
-                self._doubtful.append(key)
-            elif in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
+            if change.quorum_seq > self._fork and self._sets_aside:
+                self._uncommitted.add(key)
+            if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
             if in_gap and self._copy.datastore.flush_rules:

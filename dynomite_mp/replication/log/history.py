@@ -1,6 +1,6 @@
-"""What a leader looks up in its own log: stored replies, and the writes that a merge meets.
+"""What a leader looks up in its own log: the writes that a merge meets.
 
-The log has both, so they need no replication of their own, and any new leader can read them.
+The log has them, so they need no replication of their own, and any new leader can read them.
 """
 
 from array import array
@@ -9,11 +9,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
-    AT_QUORUM,
     CHECKPOINT,
     COMMAND,
     CREATE,
@@ -30,9 +29,7 @@ from dynomite_mp.protocol.log.entries import (
     ORIGIN,
     OVERWRITE,
     REPLAY,
-    REPLY,
     SENT_VALUE,
-    SOURCE,
     TIMESTAMP,
     WRITES,
     Entry,
@@ -42,13 +39,11 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.datacenters.write_times import wall_time
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
 
-REPLY_BYTES_KEPT: Final = 1 << 20
 PAGES_AT_ONCE: Final = 2
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
 NOTE_BYTES: Final = 300  # in memory, beside its content
@@ -71,65 +66,6 @@ class Scan:
             self.seq = page[-1].seq
         if log.first > log.last:
             self.seq = log.last
-
-
-def shortened(reply: bytes, origin: int, number: int, batch: Sequence[Asked], error: bytes) -> bytes | None:
-    """Return what the log stores of a reply above REPLY_BYTES_KEPT. Joined commands keep the smallest replies."""
-    requests = (one.request for one in batch if (one.origin, one.request.number) == (origin, number))
-    if all(type(one.payload) is bytes for one in requests):
-        return None
-    replies, room_bytes = list(unpack(reply)), REPLY_BYTES_KEPT // 2  # the rest is for the errors
-    for at in sorted(range(len(replies)), key=lambda at: len(replies[at])):
-        room_bytes -= len(replies[at])
-        replies[at] = replies[at] if room_bytes >= 0 else error
-    return pack(replies)
-
-
-class OriginScan(NamedTuple):
-    scan: Scan
-    operations: dict[int, Operation]
-    """Those that the scan has found, by their request numbers."""
-
-
-class StoredReplies:
-    """For requests that come again."""
-
-    def __init__(self, copy: LocalCopy) -> None:
-        self._copy = copy
-        self._scans: dict[int, OriginScan] = {}
-
-    def find(self, origin: int, number: int, since: int) -> Job[bytes | None]:
-        if origin not in self._scans or self._scans[origin].scan.since > since:
-            self._scans[origin] = OriginScan(Scan(since, since), {})
-        scan, found = self._scans[origin]
-        scan.is_used = True
-        for at, page in enumerate(self._copy.log.pages(scan.seq) if scan.seq < self._copy.log.last else ()):
-            if at:
-                yield from self._copy.datastore.pause()
-            for operation in (operation for entry in page for operation in entry.operations):
-                if operation[ORIGIN] == origin:
-                    found[operation[NUMBER]] = operation
-                elif operation[WRITES] and operation[WRITES][0][KIND] == CHECKPOINT:
-                    _forget_checkpointed(found, {write[KEYS][0] for write in operation[WRITES]})
-            scan.seq = page[-1].seq
-        return found[number][REPLY] if number in found else None
-
-    def needs_majority(self, origin: int, number: int) -> bool:
-        """Return whether the request that `find` has just found would be dropped by a hand-over."""
-        found = self._scans[origin].operations.get(number) if origin in self._scans else None
-        return found is not None and found[SOURCE] == AT_QUORUM
-
-    def forget_unused(self) -> None:
-        self._scans = {origin: kept for origin, kept in self._scans.items() if kept.scan.is_used}
-        for scan, _ in self._scans.values():
-            scan.is_used = False
-
-
-def _forget_checkpointed(found: dict[int, Operation], keys: set[bytes]) -> None:
-    """Forget the operations on checkpointed keys. A new leader may have missed the effect of these operations, so their
-    replies may not hold."""
-    for number in [at for at, one in found.items() if any(not keys.isdisjoint(write[KEYS]) for write in one[WRITES])]:
-        del found[number]
 
 
 @dataclass(slots=True)
@@ -441,17 +377,39 @@ class Merge:
         return [write for write in writes if write[KEYS][0] not in losing]
 
     def _dropped_row(self, key: bytes) -> Change:
-        """Return what the table of changed keys knows of a cache's writes that the log no longer has."""
+        """Return what the table of changed keys knows of the writes that the log no longer has."""
         row = None if self.is_complete or self._outlives_flush(key) else self._copy.log.changes.get([key]).get(key)
         return row if row and row.seq > self._since else Change(0, 0)
 
+    def predates_history(self, timestamp: int) -> bool:
+        """Return whether this side may have later writes of which neither the log nor the table names the keys."""
+        is_unknown = not self.is_complete and self._copy.log.acknowledged_after > self._since
+        return is_unknown and 0 < timestamp < self._oldest_us
+
+    def is_unordered(self, operation: Operation) -> bool:
+        """Return whether an operation could undo a later write that the log no longer has. A cache deletes the item
+        instead; see `_beside_dropped`."""
+        datastore, when = self._copy.datastore, operation[TIMESTAMP]
+        if self.is_complete or datastore.flush_rules:
+            return False
+        for write in (one for one in operation[WRITES] if one[KIND] in (MODIFY, CREATE)):
+            names = {name for key in write[KEYS] for name in rows_about(key, write[DATABASE])}
+            for name, row in self._copy.log.changes.get(names).items():
+                is_later = self._since < row.seq < self._first and row.timestamp > when
+                has_rule = datastore.accumulates(write) or row.replaced_after(self._since) > when
+                if is_later and not (has_rule and name in write[KEYS]):
+                    return True
+        return self.predates_history(when)
+
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
-        """Adapt a cache's merged writes to this side's writes of the key that the log no longer has."""
-        if (rules := self._copy.datastore.flush_rules) is None or self.is_complete or self._outlives_flush(key):
+        """Adapt merged writes to this side's writes of the key that the log no longer has."""
+        if self.is_complete or self._outlives_flush(key):
             return merged
         row, may_be_any = self._dropped_row(key), self._copy.log.acknowledged_after > self._since
         if row.replaced_after(self._since) > timestamp:
             return []
+        if (rules := self._copy.datastore.flush_rules) is None:
+            return merged
         if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged
         latest_us = max(row.timestamp if row.seq < self._first else 0, self._oldest_us if may_be_any else 0)
@@ -474,6 +432,6 @@ class Merge:
         changes = log.changes.get(keys)  # first, because damage to the table shortens its span
         if is_entry and self._copy.datastore.flush_rules and not self._outlives_flush(key):
             changes.pop(key, None)  # see _beside_dropped
-        elif log.acknowledged_after > self._since and 0 < timestamp < self._oldest_us:
+        elif self.predates_history(timestamp):
             return True
         return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes.values())

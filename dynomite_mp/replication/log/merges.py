@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
-from dynomite_mp.protocol.log.entries import AT_ONE, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS, Contents
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
@@ -133,7 +133,7 @@ class Merges:
             operations, present = payload
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
             yield from merge.look_for_expired(present)
-            new = [one for one in operations if not merge.has(one)]
+            new = self._ordered(merge, [one for one in operations if not merge.has(one)])
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
             merge.begin_request(new, (one for following in later for one in following.payload[MERGE_OPERATIONS]))
             for operation in new:
@@ -154,6 +154,15 @@ class Merges:
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
+    def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> list[Operation]:
+        """Set aside the operations that could undo a later write, and return the others."""
+        ordered, unordered = list[Operation](), list[Operation]()
+        for operation in operations:
+            (unordered if merge.is_unordered(operation) else ordered).append(operation)
+        if writes := [write for one in unordered for write in one[WRITES] if write[KEYS] and write[COMMAND]]:
+            set_aside(writes, self._env)
+        return ordered
+
     def _add_values(self, batch: Batch, origin: int, request: Request, values: Values) -> Job[None]:
         datastore, merge, timestamps = self._copy.datastore, self._source_of(request).merge, values.timestamps
         if values.if_absent:
@@ -165,6 +174,9 @@ class Merges:
             return
         self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
         rules, source = datastore.flush_rules, request.payload[MERGE_SOURCE]
+        unordered = [one for one in values.writes if merge.predates_history(timestamps.get(one[KEYS][0], 0))]
+        if unordered and not rules:
+            set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
         for key, timestamp in timestamps.items():
             own = merge.winning([write for write in values.writes if write[KEYS][0] == key], {key: timestamp})

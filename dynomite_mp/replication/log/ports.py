@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
 from dynomite_mp.protocol.log.entries import Write
@@ -74,9 +74,6 @@ class Records(Protocol):
         """Return what `first` would be if all beyond `most_bytes` were removed."""
 
 
-QUORUM_WRITE: Final = -1
-
-
 class Change(NamedTuple):
     """The last write of a key."""
 
@@ -87,19 +84,16 @@ class Change(NamedTuple):
     blind_origin: int = 0
     """Its origin if it is a blind overwrite, whose timestamp is only an upper bound."""
     earlier_us: int = 0
-    """For a blind overwrite: `exact_us` of the write before it. Otherwise 0 or QUORUM_WRITE."""
+    """For a blind overwrite: `exact_us` of the write before it."""
     replaced_seq: int = 0
     replaced_us: int = 0
-    """In a cache: the entry and the timestamp of the last write that has replaced the value."""
+    """The entry and the timestamp of the last write that has replaced the value."""
+    quorum_seq: int = 0
+    """The last entry with a write that is acknowledged only when it is committed."""
 
     def replaced_after(self, seq: int) -> int:
         """Return `replaced_us` if that write is behind the entry, and otherwise 0."""
         return self.replaced_us if self.replaced_seq > seq else 0
-
-    @property
-    def needs_majority(self) -> bool:
-        """Whether the write was acknowledged only if it was committed."""
-        return self.earlier_us == QUORUM_WRITE
 
     @property
     def exact_us(self) -> int:

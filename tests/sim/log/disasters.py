@@ -414,8 +414,9 @@ class Disaster:
         replicas = (replica for machine in world.machines.values() for replica in machine.node.replicas.values())
         may_have_lost = world.counts["log_unclean_elections"] or "older_machine" in self.faults or self.declared
         may_have_lost = may_have_lost or (not is_quorum and world.counts["log_incomplete_merges"])
+        may_have_lost = may_have_lost or (self.has_wrong_clocks and world.counts["accepted expiries"])
         if any(one.copy.ballot.has_lost_writes for one in replicas) and not may_have_lost:
-            self.problems.append("lost writes are reported without an unclean election")
+            self.problems.append("lost writes are reported without a cause that the manual names")
 
     def go(self):
         world = self.world

@@ -3,7 +3,7 @@
 import pytest
 
 from dynomite_mp.replication.log.ports import Limits
-from tests.sim.log.runs import ask, partition, send, settle, started
+from tests.sim.log.runs import FAULTS, ask, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.unit.replication.log.test_recovery import QUORUM
 
@@ -36,7 +36,8 @@ def test_a_minority_whose_log_has_lost_its_end_sets_those_keys_aside(lost, alone
 
 
 @pytest.mark.parametrize("gap", ["damage", "overflow", "overflow of the table"])
-def test_a_gap_in_the_log_merges_no_part_of_an_uncommitted_write(gap):
+@pytest.mark.parametrize("is_written_again", [False, True])
+def test_a_gap_in_the_log_merges_no_part_of_an_uncommitted_write(gap, is_written_again):
     world = started(limits=None if gap == "damage" else Limits(log_bytes=3000, recent_bytes=500))
     old, other, _ = leader_first(world)
     ask(old, "MSET", "x", 1, "y", 1, **QUORUM)
@@ -44,6 +45,8 @@ def test_a_gap_in_the_log_merges_no_part_of_an_uncommitted_write(gap):
     send(old, (b"MSET", b"x", b"2", b"y", b"2"), "DC_QUORUM", lambda *_: None)
     world.run(7)
     assert stored(old, "x") == b"2"
+    if is_written_again:
+        assert ask(old, "INCRBY", "x", 100, level="DC_ONE") == 102
     for number in range(200):
         assert ask(old, "INCR", f"k{number}" if "table" in gap else "k", level="DC_ONE") > 0
     ask(other, "INCRBY", "y", 10, **QUORUM)
@@ -55,4 +58,28 @@ def test_a_gap_in_the_log_merges_no_part_of_an_uncommitted_write(gap):
     heal()
     settle(world)
     assert world.counts["log_incomplete_merges"]
-    assert [stored(old, key) for key in "xy"] == [b"1", b"11"]
+    assert [stored(old, key) for key in "xy"] == [b"101" if is_written_again and gap == "damage" else b"1", b"11"]
+
+
+@pytest.mark.parametrize("gap", ["lost datastores", "overflow", "overflow of the table"])
+def test_a_gap_in_the_majoritys_log_lets_no_write_undo_a_later_one_or_vanish(gap):
+    world = started(limits=Limits(log_bytes=3000, recent_bytes=500) if "overflow" in gap else None)
+    *majority, minority = leader_first(world)
+    ask(minority, "SET", "shared", 1, **QUORUM)
+    heal = partition(world, [minority.member])
+    world.run(3)
+    ask(minority, "INCR", "n", level="DC_ONE")
+    ask(minority, "MSET", "only", 1, level="DC_ONE")
+    world.run(1)
+    ask(majority[0], "SET", "n", 500, **QUORUM)
+    for number in range(200):
+        ask(majority[0], "INCR", f"k{number}" if "table" in gap else "k", **QUORUM)
+    for machine in majority if gap == "lost datastores" else ():
+        FAULTS["store_empty"](world, machine)()
+        world.run(4)
+    world.run(2)
+    heal()
+    settle(world)
+    aside = [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"]
+    assert stored(minority, "n") == b"500"
+    assert (stored(minority, "only"), aside) == ((None, [b"n", b"only"]) if "table" in gap else (b"1", []))

@@ -232,7 +232,8 @@ def test_an_outbox_undoes_no_write_that_the_leader_has_no_record_of():
     ask(first, "SET", "k", "new", **QUORUM)
     world.run(6)
     for machine in (second, first):  # a sync takes the log and the table
-        FAULTS["store_empty"](world, machine)()
+        lose_position(machine)
+        machine.start()
         for one in (first, second):
             replica_of(one).decide([victim.member])
         world.run(3)
