@@ -24,7 +24,6 @@ WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import filterfalse
 from typing import Final
 
 from dynomite_mp.datastore.interface import FlushRules, Job
@@ -68,7 +67,7 @@ from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key, sent_value
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
-from dynomite_mp.replication.datacenters.write_times import Run
+from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
@@ -85,15 +84,15 @@ Merged = tuple[Sequence[Write], int, bytes, int]
 
 class Arrivals:
     """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
-    places that answer no request. `supplied`: see Supplier.last_read. `step`: see EntryClock."""
+    places that answer no request. `supplied`: see Supplier.last_read."""
 
     def __init__(
         self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], supplied: int,
-        step: int, *, is_filling: bool,
+        clock: EntryClock, *, is_filling: bool,
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling, self._supplied, self._step = is_filling, supplied, step
+        self._is_filling, self._supplied, self._clock, self._step = is_filling, supplied, clock, clock.unseen_step(0)
         self._latest: dict[bytes, tuple[int, int]] = {}  # see `_latest_of`
         self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
@@ -123,15 +122,20 @@ class Arrivals:
         return operations if has_clock else [([], entry.clock, b"", FROM_REMOTE), *operations]
 
     def delete_unordered(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
-        """Delete a cache's items of which a write may have won only because this log's clock has stepped ahead."""
+        """Delete a cache's items of which a write may have won only because this log's clock has stepped ahead.
+
+        A pending flush must not be deleted, so the wall clock decides about its item."""
         rules, deleted = self._datastore.flush_rules, {}
         if rules is None or entry.seen.get(self._own, 0) >= self._step:
             return []
         for write in (one for one in writes if one[KIND] in (OVERWRITE, CREATE, MODIFY)):
-            for key in filterfalse(rules.outlives_flush, write[KEYS]):
+            for key in write[KEYS]:
                 written, replaced = self._latest_of(entry, key, rules)
+                is_flush = rules.outlives_flush(key)
+                if is_flush and (write[KIND] != OVERWRITE or self._clock.wall_time_of(written) > entry.clock):
+                    continue
                 if (replaced if rules.is_increment(write) else written) > entry.clock:
-                    deleted[key], self.to_send[key] = rules.deletion(key), (True, WHOLE)
+                    deleted[key], self.to_send[key] = write if is_flush else rules.deletion(key), (True, WHOLE)
                     self._merger.expected[key] = None
                     self._merger.to_want.pop(key, None)
         return [(list(deleted.values()), entry.clock, b"", FROM_REMOTE)] if deleted else []

@@ -134,7 +134,9 @@ class Peering:
                 shipper.has_skipped = False
             if origins := self.catch_up.new_origins() if self.origin else {}:
                 return origins
-            return {} if (has_named_entry and not self._has_sent_last) or self.repeated_requests() else None
+            has_sent_last = self._copy.log.first <= self.last_sent == self._copy.log.last
+            is_due = (has_named_entry and not has_sent_last) or self._entry_clock.needs_entry
+            return {} if is_due or self.repeated_requests() else None
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
         origins, self._fork, self._begins_with = self._renewed(self._fork), None, self._copy.log.last + 1
         self.history.reset()
@@ -170,10 +172,6 @@ class Peering:
             self._quiet_bytes, self.last_sent = 0, entry.seq
         return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
 
-    @property
-    def _has_sent_last(self) -> bool:
-        return self._copy.log.first <= self.last_sent == self._copy.log.last
-
     def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET} | self._arrived
         sent = self._copy.log.number_of(self.last_sent)
@@ -205,6 +203,8 @@ class Peering:
         self.is_behind = self.is_behind and self._misses_writes()
         if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
             self._env.has_update = True
+            if sum(bool(one.status) for one in self.shippers) > sum(before[-1]):
+                self._entry_clock.announce()
         self.ship()
 
     def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
@@ -419,8 +419,8 @@ class Peering:
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
-        window, supplied, step = self.history.window, self._supplier.last_read, self._entry_clock.unseen_step(0)
-        return Arrivals(self._copy, window, own, self._env.host, absent, supplied, step, is_filling=is_filling)
+        window, supplied, clock = self.history.window, self._supplier.last_read, self._entry_clock
+        return Arrivals(self._copy, window, own, self._env.host, absent, supplied, clock, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]

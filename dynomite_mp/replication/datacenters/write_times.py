@@ -18,8 +18,8 @@ from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY
 
 AHEAD: Final = RESET | 3
 """In Entry.seen: by how much the entry's clock is ahead of the wall clock. It is odd, like an origins.Slot."""
-STEP: Final = RESET | 5
-"""In Entry.seen of a cache: EntryClock.step."""
+STEP, EQUAL_AT = RESET | 5, RESET | 7
+"""In Entry.seen of a cache: EntryClock.step, and the time at which the wall clock catches up with that step."""
 NOISE_US: Final = 1000
 FAR_US: Final = 1_000_000
 NEXT_ENTRY: Final = 1 << 62
@@ -39,15 +39,33 @@ class EntryClock:
 
     def __init__(self, wall: Callable[[], int], monotonic: Callable[[], int], *, is_cache: bool) -> None:
         self._wall, self._monotonic, self._is_cache = wall, monotonic, is_cache
-        self._reading_us = self._read_at_us = self._wall_us = self._ahead_us = 0
+        self._reading_us = self._read_at_us = self._wall_us = self._ahead_us = self._equal_at_us = 0
+        self._is_announced = False
         self.step = 0
         """The number of the last entry whose clock has stepped ahead of the wall clock."""
 
     def resume(self, newest: Entry) -> int:
         """Continue behind an entry, and return its clock."""
-        self._ahead_us, self.step = newest.seen.get(AHEAD, 0), newest.seen.get(STEP, 0)
-        self.read(newest.clock)
+        self.step, self._equal_at_us = newest.seen.get(STEP, 0), newest.seen.get(EQUAL_AT, 0)
+        self._ahead_us = newest.seen.get(AHEAD, 0)
+        self.read(max(newest.clock, clock_at(self._wall(), newest)))
         return newest.clock
+
+    def announce(self) -> None:
+        """Ask for an entry if the clock is ahead. An old entry would leave its receiver behind."""
+        self._is_announced = self._is_cache and self.read(0) > self._wall_us + FAR_US
+
+    @property
+    def needs_entry(self) -> bool:
+        """Whether the other datacenters must get a new entry, so that they adopt this clock."""
+        return self._is_announced or self._has_unlogged_step
+
+    @property
+    def _has_unlogged_step(self) -> bool:
+        return self._is_cache and self._is_step(self.read(0))
+
+    def wall_time_of(self, clock: int) -> int:
+        return min(clock, 2 * clock - self._equal_at_us)
 
     def read(self, least_us: int) -> int:
         wall_us, monotonic_us = self._wall(), self._monotonic()
@@ -57,7 +75,7 @@ class EntryClock:
 
     def unseen_step(self, seen: int) -> int:
         """Return `step` if it is behind that entry, and otherwise 0."""
-        step = NEXT_ENTRY if self._is_cache and self._is_step(self.read(0)) else self.step
+        step = NEXT_ENTRY if self._has_unlogged_step else self.step
         return step if step > seen else 0
 
     def _is_step(self, clock: int) -> bool:
@@ -65,9 +83,11 @@ class EntryClock:
 
     def note(self, clock: int, number: int) -> dict[int, int]:
         """Return what a new entry must store. With AHEAD, the timestamps of its late writes can be converted."""
-        self.step, self._ahead_us = number if self._is_step(clock) else self.step, clock - self._wall_us
+        if self._is_step(clock):
+            self.step, self._equal_at_us = number, 2 * clock - self._wall_us
+        self._ahead_us, self._is_announced = clock - self._wall_us, False
         ahead = {AHEAD: self._ahead_us} if self._ahead_us > NOISE_US else {}
-        return ahead | {STEP: self.step} if self.step else ahead
+        return ahead | {STEP: self.step, EQUAL_AT: self._equal_at_us} if self.step else ahead
 
 
 def clock_at(timestamp: int, entry: Entry) -> int:

@@ -52,6 +52,7 @@ from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.write_times import EntryClock
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
 from dynomite_mp.replication.log.environment import Environment
@@ -87,7 +88,8 @@ class Batches:
         self._positions = Positions(env, shard, copy)
         self._merges = Merges(env, copy, self._executor, self._positions.place)
         newest = copy.log.read(copy.log.last, 0) if env.remote and exchange is None else []
-        self._last_clock = entry_of(newest[0]).clock if newest else 0
+        self._own_clock = EntryClock(env.wall_us, env.monotonic_us, is_cache=bool(copy.datastore.flush_rules))
+        self._last_clock = self._own_clock.resume(entry_of(newest[0])) if newest else 0
         self._merges_flushes = copy.datastore.flush_rules is not None
         self.waiting: deque[Asked] = deque()
         self.running: Batch | None = None
@@ -305,7 +307,7 @@ class Batches:
     def _add_command(self, batch: Batch, work: Work, origin: int, request: Request) -> None:
         source = AT_ONE if request.level == AT_ANY else AT_QUORUM
         if work.has_other_keys and self._merges_flushes:
-            clock = self._exchange.now_us() + 1 if self._exchange else self._isolated_clock(batch)
+            clock = self._exchange.now_us() + 1 if self._exchange else self._own_clock.read(self._last_clock + RANKS)
             self._merges.add_own_flush(batch, work, origin, request, source, clock)
         else:
             batch.add(work, origin, request.number, batch.started_us, None, source)
@@ -313,10 +315,6 @@ class Batches:
         if overwritten := work.keys if work.is_overwrite else work.overwritten:
             self._overwrites.note(overwritten, batch.started_us, origin, False)
             batch.overwrites.append((origin, batch.started_us, False, overwritten))
-
-    def _isolated_clock(self, batch: Batch) -> int:
-        """Return an isolated entry's clock. Clocks rise within a log, even if another datacenter's is ahead."""
-        return max(batch.started_us, self._last_clock + RANKS)
 
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
@@ -479,7 +477,8 @@ class Batches:
             batch.entry = self._exchange.with_clock(batch.entry, origins, is_sent=batch.is_sent)
         elif self._env.remote:  # an isolated leader's entries are sent if it is elected later
             seen = remote_origins(origins) | self._positions.flushes_in(origins)
-            self._last_clock = self._isolated_clock(batch)
+            self._last_clock = self._own_clock.read(self._last_clock + RANKS)
+            seen |= self._own_clock.note(self._last_clock, self._copy.log.number_of(seq))
             batch.entry = batch.entry._replace(clock=self._last_clock, seen=seen, is_sent=True)
 
 

@@ -175,7 +175,7 @@ def test_a_clock_that_is_corrected_during_a_partition_changes_no_time_to_live_an
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("later", [b"flush_all", b"delete k", b"set k 0 0 1\r\n3"])
+@pytest.mark.parametrize("later", [b"flush_all", b"delete k", b"touch k -1", b"set k 0 0 1\r\n3"])
 def test_a_corrected_clock_keeps_no_item_that_another_datacenter_has_outdated(later):
     def have(key, value):
         reply = b"EN\r\n" if value is None else b"VA 1\r\n%b\r\n" % value
@@ -192,7 +192,7 @@ def test_a_corrected_clock_keeps_no_item_that_another_datacenter_has_outdated(la
             for key, step_s in (b"ahead", 3600), (b"k", 0):
                 set_clock(stepped, step_s)
                 wait_for(lambda key=key: here.call(b"ms %b 1 k\r\n2" % key).startswith(b"HD"), 30)
-            assert there.call(later) in (b"OK\r\n", b"DELETED\r\n", b"STORED\r\n")
+            assert there.call(later) in (b"OK\r\n", b"DELETED\r\n", b"TOUCHED\r\n", b"STORED\r\n")
             assert here.call(b"add last 0 0 1\r\n1") == b"STORED\r\n"
         set_links(stepped, cluster, "up")
         wait_for(lambda: have(b"last", b"1"), 30, "the merge")

@@ -2,6 +2,8 @@
 
 import pytest
 
+from dynomite_mp.protocol.log.entries import Entry
+from dynomite_mp.replication.datacenters.write_times import EntryClock
 from tests.sim.log.runs import ask, started
 from tests.sim.log.scripts import leader_first, replica_of
 from tests.unit.replication.log.test_recovery import QUORUM
@@ -35,3 +37,15 @@ def test_the_leader_that_executes_a_set_makes_its_deadline_while_clocks_differ(s
     leader.clock_offset_us = first.clock_offset_us
     world.run(2)
     assert 90_000 < ask(first, "PTTL", "k", **QUORUM) <= 100_000
+
+
+def test_an_entry_clock_that_is_ahead_loses_no_time_and_no_step_with_a_new_leader():
+    now_us = 10**15
+    old, new = (EntryClock(lambda: now_us, lambda: now_us - 10**15, is_cache=True) for _ in range(2))
+    clock = old.read(now_us + 120_000_000)
+    entry = Entry(1, 7, 0, [], clock=clock, seen=old.note(clock, 7))
+    assert (old.unseen_step(6), old.unseen_step(7)) == (7, 0)
+    now_us += 20_000_000
+    new.resume(entry)
+    assert new.read(0) == old.read(0) == clock + 10_000_000
+    assert new.step == 7 and new.wall_time_of(new.read(0)) == now_us
