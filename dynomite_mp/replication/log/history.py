@@ -112,6 +112,7 @@ class Merge:
         self.set_aside: list[Write] = []
         """Its overwrites on top of which too many writes would have to be repeated."""
         self._expired: set[bytes] = set()
+        self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
@@ -386,20 +387,17 @@ class Merge:
         is_unknown = not self.is_complete and self._copy.log.acknowledged_after > self._since
         return is_unknown and 0 < timestamp < self._oldest_us
 
-    def is_unordered(self, operation: Operation) -> bool:
-        """Return whether an operation could undo a later write that the log no longer has. A cache deletes the item
-        instead; see `_beside_dropped`."""
-        datastore, when = self._copy.datastore, operation[TIMESTAMP]
-        if self.is_complete or datastore.flush_rules:
-            return False
-        for write in (one for one in operation[WRITES] if one[KIND] in (MODIFY, CREATE)):
-            names = {name for key in write[KEYS] for name in rows_about(key, write[DATABASE])}
-            for name, row in self._copy.log.changes.get(names).items():
-                is_later = self._since < row.seq < self._first and row.timestamp > when
-                has_rule = datastore.accumulates(write) or row.replaced_after(self._since) > when
-                if is_later and not (has_rule and name in write[KEYS]):
-                    return True
-        return self.predates_history(when)
+    def is_unordered(self, write: Write, timestamp: int) -> bool:
+        """Take the next write of one key. Return whether a later write that the log no longer has may conflict with it,
+        or may be its repetition."""
+        key = write[KEYS][0]
+        rows = self._copy.log.changes.get(rows_about(key, write[DATABASE]))
+        if key in rows and rows[key].replaced_after(self._since) > timestamp:
+            return False  # it is dropped
+        if self.predates_history(timestamp):
+            self._unordered.add(hash(key))
+        is_later = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
+        return is_later or hash(key) in self._unordered
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""

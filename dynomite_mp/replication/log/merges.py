@@ -155,12 +155,19 @@ class Merges:
         batch.origins[origin] = number
 
     def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> list[Operation]:
-        """Set aside the operations that could undo a later write, and return the others."""
-        ordered, unordered = list[Operation](), list[Operation]()
-        for operation in operations:
-            (unordered if merge.is_unordered(operation) else ordered).append(operation)
-        if writes := [write for one in unordered for write in one[WRITES] if write[KEYS] and write[COMMAND]]:
-            set_aside(writes, self._env)
+        """Set aside the writes of unknown order, and return the operations without them. A cache deletes those items
+        instead."""
+        datastore, ordered, unordered = self._copy.datastore, list[Operation](), list[Write]()
+        if merge.is_complete or datastore.flush_rules:
+            return list(operations)
+        for origin, number, timestamp, reply, writes, source in operations:
+            kept: list[Write] = []
+            for part in (part for whole in writes for part in datastore.by_key(whole)):
+                is_unordered = part[KEYS] and part[COMMAND] and merge.is_unordered(part, timestamp)
+                (unordered if is_unordered else kept).append(part)
+            ordered.append((origin, number, timestamp, reply, kept, source))
+        if unordered:
+            set_aside(unordered, self._env)
         return ordered
 
     def _add_values(self, batch: Batch, origin: int, request: Request, values: Values) -> Job[None]:

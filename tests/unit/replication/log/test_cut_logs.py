@@ -83,3 +83,20 @@ def test_a_gap_in_the_majoritys_log_lets_no_write_undo_a_later_one_or_vanish(gap
     aside = [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"]
     assert stored(minority, "n") == b"500"
     assert (stored(minority, "only"), aside) == ((None, [b"n", b"only"]) if "table" in gap else (b"1", []))
+
+
+def test_an_overflow_of_the_majoritys_log_sets_aside_only_the_keys_that_both_sides_wrote():
+    world = started(limits=Limits(log_bytes=3000, recent_bytes=500))
+    majority, _, minority = leader_first(world)
+    ask(minority, "SET", "shared", 1, **QUORUM)
+    heal = partition(world, [minority.member])
+    world.run(3)
+    for text in "MSET both 10 only 10", "INCR only", "INCR both":
+        ask(minority, *text.split(), level="DC_ONE")
+    for _ in range(200):
+        ask(majority, "INCR", "both", **QUORUM)
+    world.run(2)
+    heal()
+    settle(world)
+    assert [stored(minority, key) for key in ("both", "only")] == [b"200", b"11"]
+    assert [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"] == [b"both"] * 2
