@@ -112,7 +112,8 @@ class Merge:
         self.set_aside: list[Write] = []
         """Its overwrites on top of which too many writes would have to be repeated."""
         self._expired: set[bytes] = set()
-        self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
+        self._is_unordered: dict[int, bool] = {}  # by a key's hash; its later writes build on the earlier ones
+        self._began_after = copy.log.last
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
@@ -388,16 +389,19 @@ class Merge:
         return is_unknown and 0 < timestamp < self._oldest_us
 
     def is_unordered(self, write: Write, timestamp: int) -> bool:
-        """Take the next write of one key. Return whether a later write that the log no longer has may conflict with it,
-        or may be its repetition."""
+        """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
+        may be the same request."""
         key = write[KEYS][0]
         rows = self._copy.log.changes.get(rows_about(key, write[DATABASE]))
-        if key in rows and rows[key].replaced_after(self._since) > timestamp:
+        own = rows.get(key, Change(0, 0))
+        if own.replaced_after(self._since) > timestamp:
             return False  # it is dropped
-        if self.predates_history(timestamp):
-            self._unordered.add(hash(key))
         is_later = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
-        return is_later or hash(key) in self._unordered
+        if is_later or self.predates_history(timestamp):
+            self._is_unordered[hash(key)] = True
+        elif own.timestamp and 0 < self._since < own.seq <= self._began_after:  # later rows may be of this merge
+            self._is_unordered[hash(key)] = write[KIND] != OVERWRITE and self._is_unordered.get(hash(key), True)
+        return self._is_unordered.get(hash(key), False)
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""
