@@ -321,7 +321,8 @@ def _replicas(survey: Survey, explained: Collection[str]) -> Iterator[Finding]:
         is_working &= not row.trouble.startswith(REFUSED_VALUE)  # it stays in sync while no entry can commit
         if name not in survey.reports or is_working:
             continue
-        if name in explained and not (row.trouble and row.role == "no datastore" and survey.reports[name].datastore):
+        is_refusing = row.trouble and row.role == "no datastore" and survey.reports[name].datastore
+        if name in explained and not is_refusing and row.role != "unknown data":
             continue
         if row.trouble:
             yield Finding(WARNING, "replica", f"{address}: {row.trouble}", SEE_LOG, (name,))

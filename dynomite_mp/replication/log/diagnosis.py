@@ -26,6 +26,10 @@ class Diagnosis(NamedTuple):
 def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -> Diagnosis | None:
     """Return None if the shard has a leader with a majority, or gets there without help."""
     leader = next((status for status in statuses.values() if status.role is Role.LEADER), None)
+    foreign = [one for one, own in statuses.items() if own.contents == Contents.UNKNOWN and not own.has_prior_keys]
+    if leader is not None and foreign and len(statuses) - len(foreign) < shard.majority and leader.position > START:
+        reason = "a datastore has keys that are not from this cluster; see `health` for how to import and empty it"
+        return Diagnosis(reason, foreign, [])
     if absent := awaited(shard, statuses, decision):
         following = (one.is_member and one.epoch == leader.epoch for one in statuses.values() if leader)
         if leader is not None and (leader.has_quorum or all(following)):

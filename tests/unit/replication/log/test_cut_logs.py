@@ -5,7 +5,7 @@ import pytest
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.runs import FAULTS, ask, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
-from tests.unit.replication.log.test_recovery import QUORUM
+from tests.unit.replication.log.test_recovery import QUORUM, replace_disk
 
 
 @pytest.mark.parametrize("lost", [1, 3, 6])
@@ -91,12 +91,29 @@ def test_an_overflow_of_the_majoritys_log_sets_aside_only_the_keys_that_both_sid
     ask(minority, "SET", "shared", 1, **QUORUM)
     heal = partition(world, [minority.member])
     world.run(3)
+    ask(majority, "MSET", "earlier", 5, "replaced", 5, **QUORUM)
     for text in "MSET both 10 only 10", "INCR only", "INCR both":
         ask(minority, *text.split(), level="DC_ONE")
     for _ in range(200):
         ask(majority, "INCR", "both", **QUORUM)
+    for text in "INCR earlier", "SET replaced 10", "INCR replaced":
+        ask(minority, *text.split(), level="DC_ONE")
     world.run(2)
     heal()
     settle(world)
-    assert [stored(minority, key) for key in ("both", "only")] == [b"200", b"11"]
-    assert [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"] == [b"both"] * 2
+    assert [stored(minority, key) for key in ("both", "only", "earlier", "replaced")] == [b"200", b"11", b"5", b"11"]
+    aside = [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"]
+    assert aside == [b"both", b"both", b"earlier"]
+
+
+def test_foreign_datastores_that_cost_the_majority_are_named():
+    world = started()
+    leader, *others = leader_first(world)
+    ask(leader, "SET", "k", 1, **QUORUM)
+    for machine in others:
+        replace_disk(machine)
+        machine.store.keys.values[b"foreign"] = b"1"
+        machine.start()
+    world.run(5)
+    stuck = replica_of(leader).diagnosis()
+    assert "not from this cluster" in stuck.reason and set(stuck.waits_for) == {one.member for one in others}
