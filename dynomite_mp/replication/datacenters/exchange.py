@@ -164,7 +164,7 @@ class Peering:
         has_moved = max(entry.origins, default=0) >= HOME
         self._env.has_update |= has_moved
         seen = {**self._positions.seen(origins), **self._positions.flushes_in(origins), WRITTEN: self._written}
-        seen |= self._entry_clock.note(self._clock, number := entry.term << SEQ_BITS | entry.seq)
+        seen |= self._entry_clock.note(self._clock, number := entry.term << SEQ_BITS | entry.seq, entry.operations)
         if has_update := has_moved or len(writes) < len(entry.operations):
             self._written = number
             self.history.own_writes = sum(len(one[WRITES]) for one in entry.operations) - sum(map(len, writes))

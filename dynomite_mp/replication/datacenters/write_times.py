@@ -13,7 +13,16 @@ A whole value has the timestamp 0 if it only settles the order of writes that th
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import AT_ONE, FROM_REMOTE, FROM_REMOTE_VALUE, RESET, Entry, Operation, Write
+from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    RESET,
+    TIMESTAMP,
+    Entry,
+    Operation,
+    Write,
+)
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY
 
 AHEAD: Final = RESET | 3
@@ -22,6 +31,7 @@ STEP, EQUAL_AT = RESET | 5, RESET | 7
 """In Entry.seen of a cache: EntryClock.step, and the time at which the wall clock catches up with that step."""
 NOISE_US: Final = 1000
 FAR_US: Final = 1_000_000
+DELAY_US: Final = 100_000
 NEXT_ENTRY: Final = 1 << 62
 
 Run = tuple[int, Sequence[Write]]
@@ -81,10 +91,17 @@ class EntryClock:
     def _is_step(self, clock: int) -> bool:
         return self._is_cache and clock - self._wall_us > self._ahead_us + FAR_US
 
-    def note(self, clock: int, number: int) -> dict[int, int]:
-        """Return what a new entry must store. With AHEAD, the timestamps of its late writes can be converted."""
+    def note(self, clock: int, number: int, operations: Sequence[Operation] = ()) -> dict[int, int]:
+        """Return what a new entry must store. With AHEAD, the timestamps of its late writes can be converted.
+
+        That conversion is inexact if the clock was far ahead during their delay. So such an entry counts as a step."""
         if self._is_step(clock):
             self.step, self._equal_at_us = number, 2 * clock - self._wall_us
+        elif self.step:
+            self._equal_at_us = min(self._equal_at_us, 2 * clock - self._wall_us)  # the wall clock may step forward
+            before_us = min(self._equal_at_us, self._wall_us - DELAY_US)
+            is_inexact = any(_is_late(one) and one[TIMESTAMP] < before_us for one in operations)
+            self.step = number if is_inexact else self.step
         self._ahead_us, self._is_announced = clock - self._wall_us, False
         ahead = {AHEAD: self._ahead_us} if self._ahead_us > NOISE_US else {}
         return ahead | {STEP: self.step, EQUAL_AT: self._equal_at_us} if self.step else ahead
@@ -92,27 +109,35 @@ class EntryClock:
 
 def clock_at(timestamp: int, entry: Entry) -> int:
     """Return what the clock of that entry's log has shown at a time of the wall clock, or a little more."""
-    wall_us = entry.clock - entry.seen.get(AHEAD, 0)
-    return max(timestamp, entry.clock - (wall_us - timestamp) // 2) if entry.clock > wall_us + FAR_US else timestamp
+    ahead_us = entry.seen.get(AHEAD, 0)
+    equal_at_us = entry.clock + ahead_us if ahead_us > FAR_US else entry.seen.get(EQUAL_AT, 0)
+    return max(timestamp, (timestamp + equal_at_us) // 2)
 
 
 def wall_time(entry: Entry, timestamp: int, source: int) -> int:
     """Return an operation's time by the wall clock. Another datacenter's timestamps can be far ahead of that."""
     ahead_us = entry.seen.get(AHEAD, 0) if timestamp and source in (FROM_REMOTE, FROM_REMOTE_VALUE) else 0
-    return timestamp - ahead_us if ahead_us > FAR_US and timestamp > entry.clock - ahead_us else timestamp
+    if ahead_us <= FAR_US or timestamp <= entry.clock - ahead_us:
+        return timestamp
+    return min(timestamp - ahead_us, 2 * timestamp - entry.seen.get(EQUAL_AT, 0))
+
+
+def _is_late(operation: Operation) -> bool:
+    _, _, timestamp, reply, _, source = operation
+    is_handed_over = source > AT_ONE and source not in (FROM_REMOTE, FROM_REMOTE_VALUE)
+    return (is_handed_over or (source == AT_ONE and reply == BLIND_REPLY)) and timestamp != 0
 
 
 def timed_operations(entry: Entry) -> Iterator[tuple[Operation, int, int]]:
     """Yield each operation with its time, and with the clock of its entry in the datacenter that has made it."""
     merged, clock = (0, 0), 0
     for operation in entry.operations:
-        origin, number, timestamp, reply, _, source = operation
+        origin, number, timestamp, _, _, source = operation
         if source in (FROM_REMOTE, FROM_REMOTE_VALUE):
             merged, clock = (origin, number), clock if merged == (origin, number) and origin else timestamp
             yield operation, timestamp or clock, clock
         else:
-            is_late = (source > AT_ONE or (source == AT_ONE and reply == BLIND_REPLY)) and timestamp
-            time = min(timestamp + entry.seen.get(AHEAD, 0), entry.clock) if is_late else entry.clock
+            time = min(timestamp + entry.seen.get(AHEAD, 0), entry.clock) if _is_late(operation) else entry.clock
             yield operation, time, entry.clock
 
 

@@ -2,8 +2,9 @@
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import Entry
+from dynomite_mp.protocol.log.entries import AT_ONE, Entry
 from dynomite_mp.replication.datacenters.write_times import EntryClock
+from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY
 from tests.sim.log.runs import ask, started
 from tests.sim.log.scripts import leader_first, replica_of
 from tests.unit.replication.log.test_recovery import QUORUM
@@ -49,3 +50,6 @@ def test_an_entry_clock_that_is_ahead_loses_no_time_and_no_step_with_a_new_leade
     new.resume(entry)
     assert new.read(0) == old.read(0) == clock + 10_000_000
     assert new.step == 7 and new.wall_time_of(new.read(0)) == now_us
+    for number, late_us in (8, 1000), (9, 5_000_000):
+        new.note(new.read(0), number, [(1, 1, now_us - late_us, BLIND_REPLY, [], AT_ONE)])
+        assert (new.step == number) is (late_us > 1000)
