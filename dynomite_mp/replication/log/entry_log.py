@@ -32,6 +32,8 @@ from dynomite_mp.protocol.log.entries import (
     RELOAD,
     REPLAY,
     REPLY,
+    RESERVED,
+    RESET,
     SENT_VALUE,
     SEQ_BITS,
     SOURCE,
@@ -69,6 +71,8 @@ FLUSH_KEY: Final = ALL_KEYS + b"%d"
 """Its row has the last flush or swap of that database."""
 UNKNOWN_KEY: Final = ALL_KEYS + b"?"
 """Its row has the last script whose keys are unknown."""
+REQUEST_KEY: Final = RESERVED + b"request:%d"
+"""Its row has no entry. In place of a timestamp, it has the number of the last request of that origin."""
 
 
 def rows_about(key: bytes, database: int) -> tuple[bytes, ...]:
@@ -383,6 +387,7 @@ class EntryLog:
         if page := [entry_of(one) for one in packed]:
             span, rows = changes.span, changes.rows_of(page)
             rows = self._with_marks(page, rows) if page[-1].clock else rows
+            rows |= _request_rows(page)
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
         return changes.span.through >= until
@@ -435,6 +440,11 @@ class EntryLog:
 
     def _save(self, terms: Terms) -> None:
         self._disk.save("terms", sealed(terms), sync=False)
+
+
+def _request_rows(page: Sequence[Entry]) -> dict[bytes, Change]:
+    numbers = {origin: number for entry in page for origin, number in entry.origins.items() if origin < RESET}
+    return {REQUEST_KEY % origin: Change(0, number) for origin, number in numbers.items()}
 
 
 def _is_merged(operation: Operation) -> bool:

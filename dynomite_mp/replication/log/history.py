@@ -40,7 +40,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.write_times import wall_time
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, rows_about
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
 
@@ -112,8 +112,8 @@ class Merge:
         self.set_aside: list[Write] = []
         """Its overwrites on top of which too many writes would have to be repeated."""
         self._expired: set[bytes] = set()
-        self._is_unordered: dict[int, bool] = {}  # by a key's hash; its later writes build on the earlier ones
-        self._began_after = copy.log.last
+        self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
+        self._began_after = copy.log.last  # later rows of the table may be of this merge
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
@@ -388,20 +388,26 @@ class Merge:
         is_unknown = not self.is_complete and self._copy.log.acknowledged_after > self._since
         return is_unknown and 0 < timestamp < self._oldest_us
 
-    def is_unordered(self, write: Write, timestamp: int) -> bool:
+    def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
-        may be the same request."""
+        may be the same request. An increment or push conflicts only with an overwrite. A pop conflicts with any write.
+        """
         key = write[KEYS][0]
-        rows = self._copy.log.changes.get(rows_about(key, write[DATABASE]))
-        own = rows.get(key, Change(0, 0))
+        rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
+        own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
         if own.replaced_after(self._since) > timestamp:
             return False  # it is dropped
-        is_later = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
-        if is_later or self.predates_history(timestamp):
-            self._is_unordered[hash(key)] = True
-        elif own.timestamp and 0 < self._since < own.seq <= self._began_after:  # later rows may be of this merge
-            self._is_unordered[hash(key)] = write[KIND] != OVERWRITE and self._is_unordered.get(hash(key), True)
-        return self._is_unordered.get(hash(key), False)
+        if self.predates_history(timestamp):
+            self._unordered.add(hash(key))
+        is_flushed = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
+        if is_flushed or hash(key) in self._unordered:
+            return True
+        if own.seq <= self._since or not own.timestamp:
+            return False
+        accumulates = self._copy.datastore.accumulates(write)
+        needs_order = self._copy.datastore.conflicts().kind(write) == "list" and own.seq <= self._began_after
+        may_be_repeated = number <= executed and write[KIND] != OVERWRITE
+        return may_be_repeated or (not accumulates and (own.timestamp > timestamp or needs_order))
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""

@@ -163,7 +163,7 @@ class Merges:
         for origin, number, timestamp, reply, writes, source in operations:
             kept: list[Write] = []
             for part in (part for whole in writes for part in datastore.by_key(whole)):
-                is_unordered = part[KEYS] and part[COMMAND] and merge.is_unordered(part, timestamp)
+                is_unordered = part[KEYS] and part[COMMAND] and merge.is_unordered(part, origin, number, timestamp)
                 (unordered if is_unordered else kept).append(part)
             ordered.append((origin, number, timestamp, reply, kept, source))
         if unordered:

@@ -822,6 +822,7 @@ class Replica(Jobs):
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 commit = max(status.commit for status in (own, *votes.values()))
                 is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
+                is_behind |= own.remains == Remains.PART
                 if is_behind and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):

@@ -101,9 +101,9 @@ def test_an_overflow_of_the_majoritys_log_sets_aside_only_the_keys_that_both_sid
     world.run(2)
     heal()
     settle(world)
-    assert [stored(minority, key) for key in ("both", "only", "earlier", "replaced")] == [b"200", b"11", b"5", b"11"]
+    assert [stored(minority, key) for key in ("both", "only", "earlier", "replaced")] == [b"201", b"11", b"6", b"11"]
     aside = [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"]
-    assert aside == [b"both", b"both", b"earlier"]
+    assert aside == [b"both"]
 
 
 def test_foreign_datastores_that_cost_the_majority_are_named():
@@ -117,3 +117,21 @@ def test_foreign_datastores_that_cost_the_majority_are_named():
     world.run(5)
     stuck = replica_of(leader).diagnosis()
     assert "not from this cluster" in stuck.reason and set(stuck.waits_for) == {one.member for one in others}
+
+
+def test_a_request_that_both_sides_have_executed_counts_once_after_an_overflow():
+    world = started(limits=Limits(log_bytes=3000, recent_bytes=500))
+    leader, _, minority = leader_first(world)
+    ask(leader, "RPUSH", "jobs", "j", "j", "j", **QUORUM)
+    send(minority, (b"INCR", b"n"), "DC_ONE", lambda *_: None)
+    assert world.run(1, lambda: stored(leader, "n"), every_us=0)
+    heal = partition(world, [minority.member])
+    world.run(3)
+    assert [ask(one, "LPOP", "jobs", level="DC_ONE") for one in (leader, minority)] == [b"j"] * 2
+    for _ in range(200):
+        ask(leader, "INCR", "other", **QUORUM)
+    world.run(2)
+    heal()
+    settle(world)
+    assert (stored(leader, "n"), len(stored(leader, "jobs"))) == (b"1", 2)
+    assert [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"] == [b"n", b"jobs"]
