@@ -122,6 +122,9 @@ class MemcacheStore:
     def accumulates(self, write: Write) -> str:
         return ""
 
+    def pops(self, write: Write) -> bool:
+        return False
+
     def copies_key(self, write: Write) -> bool:
         return False
 

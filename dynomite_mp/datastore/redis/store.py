@@ -128,6 +128,9 @@ class RedisStore:
     def accumulates(self, write: Write) -> str:
         return merge.accumulates(write)
 
+    def pops(self, write: Write) -> bool:
+        return merge.MEANINGS.get(merge.name_of(write), merge.OTHER).action == "pop"
+
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)
 

@@ -405,9 +405,9 @@ class Merge:
         if own.seq <= self._since or not own.timestamp:
             return False
         accumulates = self._copy.datastore.accumulates(write)
-        needs_order = self._copy.datastore.conflicts().kind(write) == "list" and own.seq <= self._began_after
+        is_pop = self._copy.datastore.pops(write) and own.seq <= self._began_after
         may_be_repeated = number <= executed and write[KIND] != OVERWRITE
-        return may_be_repeated or (not accumulates and (own.timestamp > timestamp or needs_order))
+        return may_be_repeated or (not accumulates and (own.timestamp > timestamp or is_pop))
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""
