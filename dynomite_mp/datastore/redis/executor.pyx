@@ -47,6 +47,9 @@ from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
+# The other side of a merge has made these stream commands needless. A whole value would delete that side's entries.
+cdef tuple NO_EFFECT = (b"-BUSYGROUP", b"-NOGROUP", b"-ERR The ID specified in XSETID", b"-ERR The entries_added")
+
 cdef enum:
     NAMED_SCRIPTS_MOST = 100        # in one transaction; Redis 7.4 keeps the last 500 that it has got by EVAL
     UNLOGGED_READS_MOST = 4096      # a follower touches no more keys at once
@@ -409,7 +412,7 @@ cdef class RedisExecutor:
         for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
             kind, database, keys, command, _, deadline = write
             if reply[0] == c'-':
-                failed += keys
+                failed += () if reply.startswith(NO_EFFECT) else keys
             elif kind == OVERWRITE and not command.endswith(b"ABSTTL\r\n"):
                 writes.append(write)
             else:

@@ -397,7 +397,8 @@ class Merge:
         own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
         if own.replaced_after(self._since) > timestamp:
             return False  # it is dropped
-        if self.predates_history(timestamp):
+        is_overtaken = write[KIND] == OVERWRITE and own.seq > self._since and own.timestamp > timestamp
+        if is_overtaken or self.predates_history(timestamp):
             self._unordered.add(hash(key))
         is_flushed = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
         if is_flushed or hash(key) in self._unordered:
@@ -417,6 +418,8 @@ class Merge:
         if row.replaced_after(self._since) > timestamp:
             return []
         if (rules := self._copy.datastore.flush_rules) is None:
+            if row.timestamp and (conflicts := self._copy.datastore.conflicts()).kind(merged[0]) == "stream":
+                return conflicts.merge(0, merged[0], 0, 0) or merged  # with a new id, as on top of a whole value
             return merged
         if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged

@@ -101,9 +101,9 @@ def test_an_overflow_of_the_majoritys_log_sets_aside_only_the_keys_that_both_sid
     world.run(2)
     heal()
     settle(world)
-    assert [stored(minority, key) for key in ("both", "only", "earlier", "replaced")] == [b"201", b"11", b"6", b"11"]
+    assert [stored(minority, key) for key in ("both", "only", "earlier", "replaced")] == [b"200", b"11", b"6", b"11"]
     aside = [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"]
-    assert aside == [b"both"]
+    assert aside == [b"both"] * 2
 
 
 def test_foreign_datastores_that_cost_the_majority_are_named():
