@@ -328,8 +328,10 @@ class Datastore(Protocol):
         """A name for the writes that only add to a key, such as increments, and otherwise "". Concurrent writes with
         the same name have no effect on Conflicts.merge."""
 
-    def pops(self, write: Write) -> bool:
-        """Whether it removes an element that a concurrent write may have removed too, and could hit an equal one."""
+    def needs_history(self, write: Write, is_earlier: bool) -> bool:
+        """Whether its merge depends on what the concurrent writes are, if none of them is a later overwrite.
+
+        `is_earlier`: one of them is later."""
 
     def copies_key(self, write: Write) -> bool:
         """Whether it gives its second key the value of its first one, as RENAME and COPY do."""

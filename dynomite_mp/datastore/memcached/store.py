@@ -122,8 +122,8 @@ class MemcacheStore:
     def accumulates(self, write: Write) -> str:
         return ""
 
-    def pops(self, write: Write) -> bool:
-        return False
+    def needs_history(self, write: Write, is_earlier: bool) -> bool:
+        return True
 
     def copies_key(self, write: Write) -> bool:
         return False

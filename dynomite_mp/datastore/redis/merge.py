@@ -80,3 +80,10 @@ def accumulates(write: Write) -> str:
     """See Datastore.accumulates."""
     meaning = MEANINGS.get(name_of(write), OTHER) if write[KIND] == MODIFY and not write[DEADLINE] else OTHER
     return meaning.family if meaning.action in ("commute", "add", "push") else ""
+
+
+def needs_history(write: Write, is_earlier: bool) -> bool:
+    """See Datastore.needs_history."""
+    name = name_of(write)
+    action = MEANINGS.get(name, OTHER).action if write[KIND] == MODIFY and name != b"set" else "assign"
+    return is_earlier if action in ("assign", "add", "expire") else action not in ("commute", "push")

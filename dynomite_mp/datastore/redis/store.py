@@ -128,8 +128,8 @@ class RedisStore:
     def accumulates(self, write: Write) -> str:
         return merge.accumulates(write)
 
-    def pops(self, write: Write) -> bool:
-        return merge.MEANINGS.get(merge.name_of(write), merge.OTHER).action == "pop"
+    def needs_history(self, write: Write, is_earlier: bool) -> bool:
+        return merge.needs_history(write, is_earlier)
 
     def copies_key(self, write: Write) -> bool:
         return renames.copies_key(write)

@@ -390,8 +390,7 @@ class Merge:
 
     def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
-        may be the same request. An increment or push conflicts only with an overwrite. A pop conflicts with any write.
-        """
+        may be the same request."""
         key = write[KEYS][0]
         rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
         own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
@@ -405,10 +404,10 @@ class Merge:
             return True
         if own.seq <= self._since or not own.timestamp:
             return False
-        accumulates = self._copy.datastore.accumulates(write)
-        is_pop = self._copy.datastore.pops(write) and own.seq <= self._began_after
-        may_be_repeated = number <= executed and write[KIND] != OVERWRITE
-        return may_be_repeated or (not accumulates and (own.timestamp > timestamp or is_pop))
+        is_earlier = own.timestamp > timestamp
+        if (is_earlier or own.seq <= self._began_after) and self._copy.datastore.needs_history(write, is_earlier):
+            return True
+        return number <= executed and write[KIND] != OVERWRITE
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""
@@ -418,8 +417,6 @@ class Merge:
         if row.replaced_after(self._since) > timestamp:
             return []
         if (rules := self._copy.datastore.flush_rules) is None:
-            if row.timestamp and (conflicts := self._copy.datastore.conflicts()).kind(merged[0]) == "stream":
-                return conflicts.merge(0, merged[0], 0, 0) or merged  # with a new id, as on top of a whole value
             return merged
         if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged
