@@ -49,6 +49,7 @@ class Keyspace:
         self._options = options
         self.is_flush_allowed = True
         self.item_bytes_most = 0
+        self.record_bytes_most = RECORD_SIZES[-1]
 
     def scan(self, cursor: int) -> Job[tuple[int, list[bytes]]]:
         if not cursor:
@@ -94,11 +95,6 @@ class Keyspace:
 
     def repeated_flush(self) -> Work:
         return Work(False, (), [], len(FLUSH), reply=b"OK\r\n")
-
-    @property
-    def record_bytes_most(self) -> int:
-        padded = self._transactions.padded_bytes_most
-        return padded if self._transactions.writers is None else min(padded, RECORD_SIZES[-1])
 
     def finish_flush(self) -> Job[None]:
         """The keys that it was to keep are unknown, so they become misses."""

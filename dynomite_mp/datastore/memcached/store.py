@@ -19,7 +19,7 @@ from dynomite_mp.datastore.memcached.executor import MISSES, MemcacheExecutor
 from dynomite_mp.datastore.memcached.flushes import Flushes, statistics
 from dynomite_mp.datastore.memcached.keyspace import Keyspace
 from dynomite_mp.datastore.memcached.merge import ItemConflicts, folded
-from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, Transactions
+from dynomite_mp.datastore.memcached.transactions import CLOCK_NOISE_S, NO_OP, RECORD_SIZES, Transactions
 from dynomite_mp.datastore.memcached.writes import BLIND_BYTES_MOST, HIT, addition, deletion, is_miss
 from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import (
@@ -164,6 +164,8 @@ class MemcacheStore:
         is_small = self._keyspace.item_bytes_most < BLIND_BYTES_MOST + ITEM_OVERHEAD_BYTES
         self.is_full = is_small or settings.get(b"evictions") == b"off"
         self._transactions.writers = self._writers if settings.get(b"evictions") == b"off" else None
+        padded, evicts = self._transactions.padded_bytes_most, self._transactions.writers is None
+        self._keyspace.record_bytes_most = padded if evicts else min(padded, RECORD_SIZES[-1])
         self._keyspace.is_flush_allowed = settings.get(b"flush_enabled") != b"no"
         self.evicts = True  # the position may be missing for that reason
         yield from self._read_statistics()

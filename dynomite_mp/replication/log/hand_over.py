@@ -6,7 +6,7 @@
     4. all its keys, if its datastore predates the log
     5. all its keys, if it cannot tell which ones it has written; the leader sets those aside that differ from its own
 
-A whole value is only set aside if it may have the effect of an uncommitted quorum write. A merge could otherwise keep a
+A whole value is set aside if it may have the effect of an uncommitted quorum write. A merge could otherwise keep a
 part of that transaction. memcached has no transactions, so its items are merged.
 
 Entries are numbered by their sequence numbers under an origin that is kept in the ballot, so a hand-over that is
