@@ -85,7 +85,18 @@ def test_an_io_worker_that_knows_nothing_yet_lists_a_master_that_is_down(stage):
         assert client.call("PING") == b"PONG"
 
 
-def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block):
+@pytest.fixture
+def new_stage():
+    """The faults of an earlier test could still move the leader."""
+    with running_stage(LAYOUTS["1x3"], prepare=open_sentinel_ports, **CONF) as made:
+        wait_for(lambda: all(passes(node, "synced") for node in made.cluster.nodes), 60, "all nodes to be synced")
+        made.cluster.wait_leading()
+        yield made
+        assert not [node.tail(40) for node in made.cluster.nodes if "Traceback" in node.log()]
+
+
+def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(new_stage, block):
+    stage = new_stage
     if not stage.allows("partition"):
         pytest.skip("a partition needs root and nftables")
     leader = stage.cluster.leader_of(b"k")
@@ -119,7 +130,8 @@ def test_jobs_that_were_popped_for_a_partitioned_node_are_put_back(stage, block)
         strike = FAULTS["partition"](stage, follower, random.Random(0))
         stack.callback(strike.heal)
         store.call("CLIENT", "UNPAUSE")
-        assert all("outcome unknown" in str(client.reply()) for client in clients)
+        replies = [str(client.reply()) for client in clients]
+        assert all("outcome unknown" in reply for reply in replies), replies
         assert any(len(one) == 1 for one in contents())
     wait_for(lambda: contents() == [[b"a", b"b"]] * 8, 60, "every job to be back in its place")
 
