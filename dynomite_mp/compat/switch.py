@@ -200,7 +200,7 @@ def by_rank(reports: Mapping[str, Report]) -> list[str]:
     """Order the nodes for the choice of a primary, the best first.
 
     Nodes of an earlier release come first, because they send writes only to each other. A node that returns comes
-    last, so it does not replace the primary. A node that was paused or cut off learns that only from the others.
+    last, so it does not replace the primary. A node that was paused or partitioned learns that from the others.
     """
     absent = {name for report in reports.values() for name in report.absent}
 

@@ -44,7 +44,7 @@ def test_a_deletion_from_an_absent_datacenter_outlasts_a_later_change_of_the_old
         with Text(nodes[0].host) as first, Text(nodes[1].host) as second, Text(nodes[2].host) as third:
             for key in keys:
                 first.set(key, b"7")
-            # A datacenter that is still being filled would send its requests to the one that is cut off.
+            # A datacenter that is still being filled would send its requests to the partitioned one.
             wait_for(lambda: all(has_item(node, keys[-1]) and passes(node, "synced") for node in nodes), 30)
             stage.cluster.wait_quiet()
             stage.cuts.cut(both_ways(nodes[:1], nodes[1:]))
