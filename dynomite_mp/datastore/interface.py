@@ -133,6 +133,9 @@ class Executor(Protocol):
 class Conflicts(Protocol):
     """What happened to one key on the leader's side while the other side wrote it too."""
 
+    def note_fork(self, is_shared: bool) -> None:
+        """Says that `note` gets every write since two logs diverged, and whether both had the same value then."""
+
     def note(self, timestamp: int, write: Write, is_merged: bool) -> None:
         """Takes the key's next write in the leader's log. `is_merged`: it came from the other side."""
 

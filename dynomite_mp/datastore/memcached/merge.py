@@ -184,6 +184,9 @@ class ItemConflicts:
         is_replaced = self._is_stored or (self._has_missed_replacement and self._sender_stored == NEVER)
         return is_replaced or (self._is_written and (self._made_stale != NEVER or misses_expiry))
 
+    def note_fork(self, is_shared: bool) -> None:
+        """No rule of an item depends on that."""
+
     def outdate(self, timestamp: int, write: Write) -> None:
         keys, command, increment = write[KEYS], write[COMMAND], repetition_in(write)
         if not keys:

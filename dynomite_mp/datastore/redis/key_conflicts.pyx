@@ -5,7 +5,6 @@ from libc.stdint cimport int64_t
 
 from dynomite_mp.datastore.redis.folding cimport TIMED_WHEN, TIMED_WRITE
 
-import re
 from bisect import bisect_right, insort
 from operator import itemgetter
 
@@ -17,6 +16,9 @@ from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
 from dynomite_mp.datastore.redis.steps import split_name
+from dynomite_mp.datastore.redis.stream_conflicts import (
+    NEW_ID, StreamConflicts, have_rising_ids, reads_by_key, with_any_id,
+)
 from dynomite_mp.datastore.redis.write_parser import Parsed, WriteParser
 from dynomite_mp.protocol.redis.replies import elements_of, text_of
 from dynomite_mp.protocol.redis.request_writer import request_of
@@ -32,8 +34,6 @@ cdef tuple UNASSIGNED = (NEVER, False)
 cdef frozenset REMOVALS = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
 cdef frozenset FOLDED_FAMILIES = frozenset({"counter", MEANINGS.get(b"append", OTHER).family})
 cdef bytes PERSIST = b"*2\r\n$7\r\npersist\r\n"
-cdef object STREAM_ID = re.compile(rb"\d+(-\d+)?")
-cdef frozenset BOUNDS = frozenset({b"maxlen", b"minid", b"limit", b"~", b"="})      # of XADD; a number follows
 cdef object FIRST = itemgetter(0)
 cdef WriteParser PARSER = WriteParser(MEANINGS, OTHER, FLOAT_STEP_AT)
 
@@ -62,7 +62,8 @@ cdef class KeyConflicts:
     cdef object deadline            # of the last overwrite or change of the expiry, on any side
     cdef int64_t deadline_set
     cdef int64_t born               # the last write that found no key, on any side
-    cdef object stream_ms           # of the highest stream id
+    cdef bint has_fork, is_unshared     # see Conflicts.note_fork
+    cdef object stream              # a StreamConflicts, from the first concurrent write of a stream on
     cdef list writes                # since the last overwrite, each behind its timestamp and in their order
     cdef set families
     cdef dict assigned              # field: when, and whether that has left a value
@@ -71,9 +72,17 @@ cdef class KeyConflicts:
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
         self.folds = folds
-        self.has_partial_ids, self.deadline, self.stream_ms = has_partial_ids, 0, 0
+        self.has_partial_ids, self.deadline = has_partial_ids, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
+
+    def note_fork(self, bint is_shared):
+        self.has_fork, self.is_unshared = True, not is_shared
+
+    cdef object stream_rules(self):
+        if self.stream is None:
+            self.stream = StreamConflicts(self.has_partial_ids, self.has_fork, not self.is_unshared)
+        return self.stream
 
     def note(self, int64_t timestamp, tuple write, bint is_merged):
         if write[KIND] == CANCELLED:
@@ -81,6 +90,8 @@ cdef class KeyConflicts:
         kind = write[KIND]
         if kind == CANCELLED and is_merged:
             self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
+        if self.stream is not None and (is_merged or kind == REPLAY) and is_about_stream(write):
+            self.stream.note(write, kind != REPLAY)
         if kind in (EXPECT, REPLAY, CANCELLED, CHECKPOINT):
             return
         if is_merged:
@@ -104,9 +115,8 @@ cdef class KeyConflicts:
         elif action == "push":
             for element in found.fields:
                 self.popped[element] = self.popped.get(element, 0) - 1
-        elif action == "append":
-            _, id_ms = stream_id_of(write)
-            self.stream_ms = max(self.stream_ms, id_ms)
+        elif found.meaning.family == "stream":
+            self.stream_rules().note(write, False)
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
@@ -196,8 +206,10 @@ cdef class KeyConflicts:
         kind, (family, action, _, _) = write[KIND], found.meaning
         if self.families and (len(self.families) > (family in self.families) or action in ("other", "none")):
             return None
-        if action == "append" and (self.families or not timestamp):
-            return [with_new_id(write, self.stream_ms if timestamp and self.has_partial_ids else None)]
+        if action == "append" and not timestamp:
+            return [with_any_id(write)]
+        if family == "stream" and (self.families or self.is_unshared):
+            return self.stream_rules().merge(write)
         if action == "pop":
             return self.removed(write, found)
         if kind == CREATE:
@@ -213,7 +225,7 @@ cdef class KeyConflicts:
         is_gone = (is_concurrent and 0 < self.deadline <= now_ms) or 0 < deadline <= now_ms
         self.note_life(timestamp, write)
         if 0 < write[DEADLINE] <= now_ms:
-            again = self.repeated(survivors_of(self.writes, write[DEADLINE]))
+            again = self.repeated(survivors_of(self.writes, write[DEADLINE]), True)
             return None if again is None else [write, *again]
         return None if is_gone else [write]  # a renewal brings the key back
 
@@ -228,18 +240,18 @@ cdef class KeyConflicts:
         elif changes:  # no earlier deadline may delete the key on the way
             first = [without_deadline(write)]
             later = [one for one in later if not changes_expiry(one[TIMED_WRITE])] + changes[-1:]
-        again = self.repeated(later)
+        again = self.repeated(later, self.is_removal(write))
         if again is None:
             return None
         self.note_life(timestamp, write)
         self.forget_until(timestamp, write)
         return [*first, *again]
 
-    cdef list repeated(self, list writes):
+    cdef list repeated(self, list writes, bint is_empty=False):
         """Like `replayed`. None also if they are too many. The order of fractions matters to other datacenters."""
         if self.folds and len(writes) > UNFOLDED_MOST and self.families <= FOLDED_FAMILIES:
             writes = folded(writes, len(writes) > REPEATED_MOST)
-        return None if len(writes) > REPEATED_MOST else replayed(writes)
+        return None if len(writes) > REPEATED_MOST else replayed(writes, is_empty and self.stream is not None)
 
     cdef list created(self, int64_t timestamp, tuple write):
         """Of a SET NX. Its sender had no value, so every write that the key holds here is a concurrent one."""
@@ -304,26 +316,18 @@ def by_key(tuple write):
         commands = {key: request(b"SET", *words[2 * at + 1:2 * at + 3]) for at, key in enumerate(keys)}
     elif name in (b"del", b"unlink"):
         commands = {key: request(b"UNLINK", split_name(key)[1]) for key in keys}
+    elif name == b"xreadgroup":
+        commands = dict(zip(keys, reads_by_key(words)))
     else:
         kind = RELOAD if command else kind
         commands = dict.fromkeys(keys[WRITTEN_KEYS[name]] if name in WRITTEN_KEYS else keys, b"")
     return [(kind, database, (key,), one, b"", 0) for key, one in commands.items()]
 
 
-cdef tuple stream_id_of(tuple write):
-    """The place of the id among the words of an XADD, and its milliseconds."""
-    words = words_in(write[COMMAND])
-    ids = (at for at in range(2, len(words)) if STREAM_ID.fullmatch(words[at]))
-    at = next(at for at in ids if at == 2 or words[at - 1].lower() not in BOUNDS)
-    return at, int(words[at].partition(b"-")[0])
-
-
-cdef tuple with_new_id(tuple write, highest_ms):
-    """XADD refuses an id that is not above the stream's last one. The new id is as low as possible, because with the
-    current time the sender's next entries would be refused too."""
-    words, (at, own_ms) = words_in(write[COMMAND]), stream_id_of(write)
-    new = b"*" if highest_ms is None else b"%d-*" % max(own_ms, highest_ms)
-    return MODIFY, write[DATABASE], write[KEYS], request(*words[:at], new, *words[at + 1:]), b"", 0
+cdef bint is_about_stream(tuple write) except -1:
+    if write[KIND] == EXPECT:
+        return write[EXPECTED].startswith(NEW_ID)
+    return PARSER.parsed(write).meaning.family == "stream"
 
 
 cdef bint changes_expiry(tuple write) except -1:
@@ -374,8 +378,9 @@ cdef list later_than(list writes, int64_t timestamp):
     return writes[bisect_right(writes, timestamp, key=FIRST):] if writes else []
 
 
-cdef list replayed(list writes):
+cdef list replayed(list writes, bint is_empty_stream=False):
     """Repeat the writes in their order, but each SET NX or HSETNX before the increments. None: one has no command."""
+    keeps_ids = is_empty_stream and have_rising_ids([one for _, one in writes if PARSER.parsed(one).name == b"xadd"])
     assigned = {}
     placed = []
     for at, (_, write) in enumerate(writes):
@@ -388,8 +393,8 @@ cdef list replayed(list writes):
             assigned |= dict.fromkeys(found.fields, at)
         elif found.meaning.action == "expire":
             commands = [without_conditions(write)[COMMAND]]
-        elif found.meaning.action == "append":
-            commands = [with_new_id(write, None)[COMMAND]]
+        elif found.meaning.action == "append" and not keeps_ids:
+            commands = [with_any_id(write)[COMMAND]]
         elif found.meaning.action == "pop":
             commands = [request(b"LREM", found.head[1], 1, element) for element in removed_elements(write, found)]
         for command in commands:

@@ -65,8 +65,8 @@ RULES: Final = {
     "pop": "The element is removed by its value. If both sides have popped it, nothing else is removed.",
     "expire": "The latest change wins. A renewal that arrives after the key has expired brings the whole key back.",
     "append": "All entries are kept. An entry of the other side may get a new id.",
-    "repeat": "It is repeated at the other side. A consumer group may get an entry again.",
-    "other": "The whole value of the side with the latest write wins. Elements that the other side added are kept.",
+    "repeat": "It affects only entries that its own side had. A consumer group may get an entry again.",
+    "other": "The whole value of the side with the latest write wins. The other side's additions may be kept too.",
     "none": "The whole value of the side with the latest write wins.",
 }
 """By action. `overwrite` and `create` are kinds of write, and `none` is for all other commands and for two types."""

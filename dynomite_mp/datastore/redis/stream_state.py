@@ -1,6 +1,7 @@
 """The state of a stream that a follower would not get by repeating a command's effect.
 
     XREADGROUP .. >      [17-0]     the same, and XCLAIM key group consumer 0 17-0 TIME <the leader's> JUSTID
+    XREADGROUP NOACK >   [17-0]     the same, and XCLAIM .. LASTID 17-0, which tells a merge how far it has read
     XREADGROUP .. >      nothing    XGROUP CREATECONSUMER, the first time
     XCLAIM, XAUTOCLAIM   [17-0]     XCLAIM .. TIME <the leader's>
     XADD k IDMP p i *    17-0       XADD k 17-0, and XIDMPRECORD k p i 17-0; nothing for a duplicate
@@ -82,7 +83,7 @@ class StreamState:
         return bool(reloads)
 
     def _of_added(self, database: int, words: Words, reply: bytes, writes: list[Write]) -> list[Write]:
-        at = _after_options(words)
+        at = after_options(words)
         if not writes or words[at].lower() != b"idmp":
             return writes
         record = *words[at + 1 : at + 3], text_of(reply)
@@ -107,9 +108,10 @@ class StreamState:
             # that uses RESP3, because a Lua table cannot end with nil.
             entries = map(elements_of, elements_of(listed))
             ids = [text_of(entry[0]) for entry in entries if len(entry) > 1 and entry[1] not in NULLS]
-            if ids and not (b"noack" in options and rest[len(rest) // 2 + rest.index(text_of(name))] == b">"):
-                claim = b"XCLAIM", text_of(name), group, consumer, b"0", *ids, b"TIME", b"%d" % now_ms, b"JUSTID"
-                writes.append(_write(database, text_of(name), *claim))
+            is_settled = b"noack" in options and rest[len(rest) // 2 + rest.index(text_of(name))] == b">"
+            claim = (b"0-0", b"LASTID", *ids[-1:]) if is_settled else (*ids, b"TIME", b"%d" % now_ms, b"JUSTID")
+            if ids:
+                writes.append(_write(database, text_of(name), b"XCLAIM", text_of(name), group, consumer, b"0", *claim))
         return writes
 
     def _consumer(self, database: int, key: bytes, group: bytes, consumer: bytes) -> list[Write]:
@@ -122,10 +124,10 @@ class StreamState:
 def with_named_content(command: bytes) -> bytes:
     """Replace IDMPAUTO in an XADD by IDMP with a digest of its fields. A datastore does not tell its own digest."""
     words = words_in(command)
-    at = _after_options(words)
+    at = after_options(words)
     if words[0].lower() != b"xadd" or len(words) < at + 5 or words[at].lower() != b"idmpauto":
         return command
-    fields = list(map(_sha1, words[_after_options(words, at + 2) + 1 :]))
+    fields = list(map(_sha1, words[after_options(words, at + 2) + 1 :]))
     digest = _sha1(b"".join(sorted(b"".join(fields[first : first + 2]) for first in range(0, len(fields), 2))))
     return request(*words[:at], b"IDMP", words[at + 1], digest, *words[at + 2 :])
 
@@ -135,7 +137,7 @@ def _sha1(text: bytes) -> bytes:
     return hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
 
 
-def _after_options(words: Words, at: int = 2) -> int:
+def after_options(words: Words, at: int = 2) -> int:
     """Return the place of the id of an XADD, or that of IDMP or IDMPAUTO."""
     while at < len(words) and (option := words[at].lower()) in XADD_OPTIONS:
         at += 1 + XADD_OPTIONS[option] + (words[at + 1 : at + 2] in ([b"~"], [b"="]))

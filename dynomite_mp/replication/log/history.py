@@ -235,7 +235,7 @@ class Merge:
             after = number
             timestamp, write, is_merged, existed, expires = unpack(note)
             if history is None:
-                history = self._loaded[key] = KeyHistory(self._copy.datastore.conflicts(), existed)
+                history = self._loaded[key] = KeyHistory(self._new_conflicts(key), existed)
                 self._loaded_bytes += NOTE_BYTES + KEY_BYTES + len(key)
             history.expires |= expires
             self._add_note(history, timestamp, write, is_merged)
@@ -269,7 +269,12 @@ class Merge:
         history = self._history_of(key)
         if history is not None and self._last_flush_us and (rules := self._copy.datastore.flush_rules):
             history.conflicts.outdate(self._last_flush_us, rules.flush_except(()))
-        return self._copy.datastore.conflicts() if history is None else history.conflicts
+        return self._new_conflicts(key) if history is None else history.conflicts
+
+    def _new_conflicts(self, key: bytes) -> Conflicts:
+        conflicts = self._copy.datastore.conflicts()
+        conflicts.note_fork(bool(self._since) or not self._was_here.get(key, key not in self._merged))
+        return conflicts
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
         """Return the merge rules for a write. A SET NX goes underneath the leader's increments. That is wrong if those
