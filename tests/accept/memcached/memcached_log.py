@@ -6,6 +6,7 @@ import argparse
 import signal
 import time
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from tests.accept.memcached.memcached_faults import Stores, cluster_with_stores
 from tests.kit.cluster import LAYOUTS, Cluster, counters_of, is_normal, running_cluster
@@ -122,7 +123,10 @@ def eviction(count: int) -> str:
         hot, value = named(b"hot", 20), b"v" * 2000
         fill(cluster.nodes[0], hot, value)
         for turn in range(count // PIPELINE):
-            fill(cluster.nodes[0], named(b"cold:%d" % turn, PIPELINE), value)
+            fill(cluster.nodes[0], cold := named(b"cold:%d" % turn, PIPELINE), value)
+            for node in cluster.nodes:  # touches are not in the log, and this cache holds only a second of writes
+                with store_of(node) as store:
+                    wait_for(partial(store.get, cold[-1:]), 30, "the writes at each replica")
             client.sock.sendall((b"get %b\r\n" % b" ".join(hot)) * 64)
             assert {client.reply().count(b"VALUE ") for _ in range(64)} == {len(hot)}
         for node in cluster.nodes:
