@@ -95,8 +95,11 @@ class MemcacheStore:
     def yield_when_full(self, has_successor: bool) -> None:
         """A full memcached evicts, so its leader stays."""
 
-    def executor(self) -> MemcacheExecutor:
+    def executor(self, side: int = 0) -> MemcacheExecutor:
         return MemcacheExecutor(self._transactions, self._keyspace, self._ids)
+
+    def postponed(self, write: Write, deadline_ms: int) -> Write:
+        return write
 
     def conflicts(self) -> ItemConflicts:
         return ItemConflicts()

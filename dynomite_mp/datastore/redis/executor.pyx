@@ -45,6 +45,7 @@ from dynomite_mp.protocol.redis.refusals import BECAUSE, fate
 from dynomite_mp.protocol.redis.replies import OK_LINE, array_of, elements_of, error_line, no_array
 from dynomite_mp.protocol.redis.request_writer import request_of
 from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK
+from dynomite_mp.protocol.redis.stream_ids import numbered
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 # The other side of a merge has made these stream commands needless. A whole value would delete that side's entries.
@@ -67,6 +68,7 @@ cdef class RedisExecutor:
     cdef dict watched               # Watches.by_key
     cdef readonly dict attempts
     cdef dict unlogged_reads        # an ordered set
+    cdef long first_sequence        # see stream_ids; 0 once the datastore has refused its script
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
     def __init__(self, connection, owns, rights, watches, effects, position, values, write):
@@ -74,6 +76,7 @@ cdef class RedisExecutor:
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
         self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
         self.watched, self.write, self.unlogged_reads = watches.by_key, write, {}
+        self.first_sequence = position.first_sequence
 
     def take_unlogged_reads(self):
         keys, self.unlogged_reads = list(self.unlogged_reads), {}
@@ -296,6 +299,10 @@ cdef class RedisExecutor:
             steps.push_range(probes, 0, probes.used)
             for plan in plans:
                 add_steps(steps, plan, places, firsts)
+            scripted = additions_in(plans, is_journalled + probes.used) if self.first_sequence else None
+            if scripted:
+                steps = as_steps([(database, numbered(command, self.first_sequence) if at in scripted else command)
+                                  for at, (database, command) in enumerate(steps)])
             replies, refusals = yield from self.connection.attempt(steps, record, protocol, is_journalled)
             if replies is not None:
                 replies = with_first_errors(replies, firsts) if firsts else replies
@@ -306,7 +313,9 @@ cdef class RedisExecutor:
                 return as_strings((yield from self._execute_while_full(plans, probes.listed(), record, protocol)))
             if min(refusals) < is_journalled + probes.used:
                 raise self.connection.trouble(refusals[min(refusals)])
-            if firsts.keys().isdisjoint(refusals):
+            if scripted and not scripted.isdisjoint(refusals):
+                self.first_sequence = 0
+            elif firsts.keys().isdisjoint(refusals):
                 take_out_refused(plans, is_journalled + probes.used, refusals)
             else:
                 self.uses_names = False
@@ -410,7 +419,9 @@ cdef class RedisExecutor:
             plan.writes = entry.checked(plan.given, KIND_OVERWRITE)
             return 0
         for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
-            kind, database, keys, command, _, deadline = write
+            kind, database, keys, command, expected, deadline = write
+            if reply[0] == c'*' and misses_field(command, expected, reply):
+                failed += keys
             if reply[0] == c'-':
                 failed += () if reply.startswith(NO_EFFECT) else keys
             elif kind == OVERWRITE and not command.endswith(b"ABSTTL\r\n"):
@@ -423,6 +434,13 @@ cdef class RedisExecutor:
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
         plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
         return 0
+
+
+cdef bint misses_field(bytes command, bytes expected, bytes reply) except -1:
+    """Whether a change of a field's deadline has come after the field had expired here."""
+    cdef Slice whole = slice_of(command), name = name_in(&whole)
+    return (is_named(name, b"hpexpireat") or is_named(name, b"hexpireat") or is_named(name, b"hpersist")) and (
+        reply.count(b":-2\r") > expected.count(b":-2\r"))
 
 
 cdef bint are_plain(Writes writes, Strings replies) noexcept:
@@ -502,6 +520,19 @@ cdef list hash_writes_of(list plans, field_deadlines):
 
 cdef inline bint is_named(Slice name, bytes wanted) noexcept:
     return name.n == <size_t>len(wanted) and strncasecmp(name.p, wanted, name.n) == 0
+
+
+cdef set additions_in(list plans, Py_ssize_t first):
+    """The places of the XADDs among the steps. A restricted user's transaction may have no right to run a script."""
+    cdef Plan plan
+    cdef Py_ssize_t at
+    cdef set found = set()
+    for plan in plans:
+        for at in range(0 if plan.rules else plan.steps.used):
+            if is_named(name_in(&plan.steps.slices[at]), b"xadd"):
+                found.add(first + at)
+        first += plan.steps.used
+    return found
 
 
 cdef bint can_journal(list plans) except -1:

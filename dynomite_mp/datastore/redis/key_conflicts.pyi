@@ -19,3 +19,5 @@ class KeyConflicts:
 
 def by_key(write: Write) -> list[Write]:
     """A DEL or MSET as one write for each key, since each is merged by itself."""
+
+def postponed(write: Write, deadline_ms: int) -> Write: ...

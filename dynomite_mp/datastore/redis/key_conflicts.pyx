@@ -190,7 +190,7 @@ cdef class KeyConflicts:
         if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
-            return []
+            return None if self.has_fork and self.last == NEVER and has_expired_field(write, now_ms) else []
         found = PARSER.parsed(write)
         if kind == CREATE and found.meaning is OTHER:
             return self.created(timestamp, write)
@@ -222,6 +222,8 @@ cdef class KeyConflicts:
         if self.expiry_set > timestamp:
             return []
         is_concurrent = self.deadline_set in (self.overwritten, self.expiry_set)
+        if self.has_fork and self.born >= self.deadline * 1000:     # that deadline was of an earlier value
+            is_concurrent = False
         is_gone = (is_concurrent and 0 < self.deadline <= now_ms) or 0 < deadline <= now_ms
         self.note_life(timestamp, write)
         if 0 < write[DEADLINE] <= now_ms:
@@ -322,6 +324,27 @@ def by_key(tuple write):
         kind = RELOAD if command else kind
         commands = dict.fromkeys(keys[WRITTEN_KEYS[name]] if name in WRITTEN_KEYS else keys, b"")
     return [(kind, database, (key,), one, b"", 0) for key, one in commands.items()]
+
+
+def postponed(tuple write, deadline_ms):
+    """See datastore.interface.Datastore.postponed."""
+    kind, database, keys, command, expected, own_ms = write
+    if own_ms <= 0 or 0 < deadline_ms <= own_ms or kind not in (MODIFY, OVERWRITE, CREATE, EXPECT):
+        return write
+    name, key, *rest = words_in(command)
+    if name.lower() == b"set":
+        command = request(name, key, rest[0], *((b"PXAT", deadline_ms) if deadline_ms else ()))
+    elif name.lower() == b"restore":
+        command = request(name, key, deadline_ms, *rest[1:])
+    elif kind != EXPECT:
+        command = request(b"PEXPIREAT", key, deadline_ms) if deadline_ms else request(b"PERSIST", key)
+    return kind, database, keys, command, expected, deadline_ms
+
+
+cdef bint has_expired_field(tuple check, int64_t now_ms) except -1:
+    """Whether it is a check from field_deadlines, and one of the deadlines has passed."""
+    deadlines = elements_of(check[EXPECTED]) if check[EXPECTED].startswith(b"*") else ()
+    return any([0 < int(one[1:]) < now_ms + EXPIRY_MARGIN_MS for one in deadlines if one.startswith(b":")])
 
 
 cdef bint is_about_stream(tuple write) except -1:

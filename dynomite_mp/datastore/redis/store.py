@@ -13,7 +13,7 @@ from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.folding import folded
-from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, postponed
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
@@ -36,6 +36,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 CURSOR_BITS: Final = 4  # the database
 CURSOR_END: Final = 1 << (64 - CURSOR_BITS)  # a message has 64 bits for both
 KEYS_AT_ONCE: Final = 1000
+IDS_PER_SIDE: Final = 1_000_000  # sequence numbers of a stream in one millisecond
 MEASURED_MOST: Final = 64
 PERSISTENT: Final = b":-1\r\n"
 MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
@@ -105,10 +106,10 @@ class RedisStore:
     def can_keep_all_keys(self) -> bool:
         return True
 
-    def executor(self) -> RedisExecutor:
+    def executor(self, side: int = 0) -> RedisExecutor:
         owns = (lambda _: True) if self._options.keeps_strays else self._owns
         effects = Effects(owns, self._creates_consumers)
-        position = Position(self._transactions.key, self._options.is_only_shard)
+        position = Position(self._transactions.key, self._options.is_only_shard, side * IDS_PER_SIDE)
         return RedisExecutor(
             self._transactions, owns, self._rights, Watches(), effects, position, self._results, self._applier.write
         )
@@ -124,6 +125,9 @@ class RedisStore:
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
+
+    def postponed(self, write: Write, deadline_ms: int) -> Write:
+        return postponed(write, deadline_ms)
 
     def accumulates(self, write: Write) -> str:
         return merge.accumulates(write)

@@ -44,7 +44,8 @@ class StreamConflicts:
         self._new_ids: dict[int, int] = {}
         self._behind: OrderedDict[int, int] = OrderedDict()  # the merged entries behind `_first_own`: new id, old id
         self._delivered: dict[bytes, int] = {}  # by group
-        self._may_be_deleted = False  # some of those, by a command with a condition
+        self._consumers: set[tuple[bytes, ...]] = set()  # that have got entries on this side, behind their groups
+        self._may_be_deleted = False  # some of the merged entries, by a command with a condition
         self._reads_new = False  # the last merged XREADGROUP; the XCLAIM behind it names the entries
 
     def note(self, write: Write, is_merged: bool) -> None:
@@ -69,8 +70,9 @@ class StreamConflicts:
             self._own.difference_update(_ids_in(words))
         elif name == b"xclaim":
             self._delivered[words[2]] = max(self._delivered.get(words[2], 0), _last_claimed(words))
+            self._consumers |= set() if is_merged else {(words[2], words[3])}
         elif _places_group(words):
-            self._delivered[words[3]] = _number(words[4])
+            self._delivered[words[3]] = self._last if words[4] == b"$" else _number(words[4])
 
     def merge(self, write: Write) -> list[Write]:
         words = words_in(write[COMMAND])
@@ -114,7 +116,7 @@ class StreamConflicts:
             words[value] = b"%d" % min(len(self._own) + max(len(self._behind), int(words[value])), LENGTH_MOST)
             if not self._knows_last_id or self._first_own == 1:  # the number of entries to keep is not known
                 words[value] = b"%d" % LENGTH_MOST
-        if not gone or self._may_be_deleted or {b"limit", b"acked"} & {*options[2:]}:  # the other side may have them
+        if not gone or self._may_be_deleted or {b"~", b"acked"} & {*options[2:]}:  # the other side may have them
             return [words]
         self._forget(gone)
         return [words, [b"XDEL", words[1], *map(_text, gone)]]
@@ -156,10 +158,10 @@ class StreamConflicts:
 
     def _group(self, words: Words) -> list[Words]:
         if not _places_group(words):
-            return [words]
+            return [] if words[1].lower() == b"delconsumer" and tuple(words[3:]) in self._consumers else [words]
         is_new, wanted = words[1].lower() == b"create", _number(words[4])
         if wanted < self._first_own or self._first_own == END:
-            self._delivered |= {} if is_new else {words[3]: wanted}
+            self._delivered |= {} if is_new else {words[3]: self._last if wanted == END else wanted}
             return [words]
         if is_new:
             return [[*words[:4], _text(self._first_own - 1), b"MKSTREAM"]]

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dynomite_mp.errors import WIRE_ERRORS
+from dynomite_mp.protocol.redis import stream_ids
 from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.script_guard import HIDING, lua_text
 from dynomite_mp.protocol.redis.script_notes import QUOTED, name_of, one_line, wrapped
@@ -161,6 +162,8 @@ class Position(NamedTuple):
     key: bytes
     is_only_shard: bool
     """The datastore holds no other shard, so a script may flush it."""
+    first_sequence: int = 0
+    """See stream_ids."""
 
 
 def probing(text: bytes, database: int, position: Position) -> tuple[bytes, bytes]:
@@ -168,5 +171,6 @@ def probing(text: bytes, database: int, position: Position) -> tuple[bytes, byte
     named: Sequence[bytes] = sorted({word for word in QUOTED.findall(text) if KEY_COUNTS.get(word.lower()) is not None})
     counts = b",".join(b"%b=%d" % (word, KEY_COUNTS[word.lower()] or 0) for word in named)
     is_only_shard = b"true" if position.is_only_shard else b"false"
-    script = wrapped(text, NOTING % (counts, database, lua_text(position.key), is_only_shard), JOURNALLING)
+    numbering = stream_ids.for_wrapper(position.first_sequence) if position.first_sequence else b""
+    script = wrapped(text, NOTING % (counts, database, lua_text(position.key), is_only_shard) + numbering, JOURNALLING)
     return script, name_of(script)

@@ -76,12 +76,13 @@ class Batches:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, term: int, exchange: Peering | None) -> None:
         self._env, self._copy, self._term, self._exchange = env, copy, term, exchange
         self._clock_ms = env.wall_ms
-        self._executor = copy.datastore.executor()
+        is_isolated = role_of(term) is Role.ISOLATED_LEADER
+        self._executor = copy.datastore.executor(shard.members.index(env.me) + 1 if is_isolated else 0)
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
         self._began_us = env.host.wall_us()
         self._overwrites = Overwrites(copy.log, self._began_us, copy.unlogged)
-        self._unlogged = UnloggedOverwrites(copy, is_isolated=role_of(term) is Role.ISOLATED_LEADER)
+        self._unlogged = UnloggedOverwrites(copy, is_isolated=is_isolated)
         self._later = LaterWrites(copy, self._began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._needs_log: dict[int, int] = {}  # by origin: the last blind request for which the log must be read

@@ -55,6 +55,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Values
+from dynomite_mp.replication.log.renewals import SentLifetimes
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
@@ -131,6 +132,8 @@ class HandOver:
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
         self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
+        self._lifetimes = SentLifetimes(copy.datastore)
+        self._unread = copy.log.pages(after) if self._sets_aside and not self._is_following else None  # for those
         self._doubtful_cursor: int | None = None
         self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have
         self._doubtful: list[bytes] = []  # to be compared, and not yet sent
@@ -163,6 +166,7 @@ class HandOver:
     def _note_gap(self) -> None:
         """Report an incomplete merge. The log had no room for some of the entries, or they are damaged."""
         copy, self._has_gap = self._copy, True
+        self._lifetimes.withhold_values()
         self._env.host.count("log_incomplete_merges")
         log.error(
             "shard %s: the log does not have all writes of the partition, so whole keys are merged or set aside. "
@@ -232,6 +236,8 @@ class HandOver:
             log.error("shard %s: the leader's datastore refuses the values of %.200r", self._name, lost)
 
     def next_job(self) -> Job[None] | None:
+        if self._unread is not None:
+            return self._read_lifetimes(self._unread)
         if self._pages is not None:
             return self._send_entries() if self._flying_bytes < BYTES_IN_FLIGHT else None
         if self._entries or len(self._values) >= VALUES_IN_FLIGHT:
@@ -265,6 +271,17 @@ class HandOver:
             for entry, own in zip(page, whole, strict=True)
         ]
 
+    def _read_lifetimes(self, pages: Iterator[list[Entry]]) -> Job[None]:
+        for entry in (page := next(pages, [])):
+            others = (one[WRITES] for one in entry.operations if one[SOURCE] in NEVER_EARLY)
+            self._lifetimes.note(entry, _early_in(entry), (key for own in others for one in own for key in one[KEYS]))
+        if not page:
+            yield from self._lifetimes.look_up()
+            self._unread = None
+            if not self._copy.has_position or self._unsure_through > self._after:
+                self._lifetimes.withhold_values()
+        yield from self._copy.datastore.pause()
+
     def _send_entries(self) -> Job[None]:
         assert self._pages is not None
         fresh = []
@@ -281,15 +298,15 @@ class HandOver:
         for entry in page or ():
             quorum = (one[WRITES] for one in entry.operations if one[SOURCE] == AT_QUORUM and self._sets_aside)
             self._uncommitted.update(key for writes in quorum for write in writes for key in write[KEYS])
-            early = [one for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
-            if operations := [self._at_leader(one) for one in map(_whole, early) if self._select(entry.seq, one)]:
+            if operations := [self._at_leader(one) for one in _early_in(entry) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 self._note_replacements(operations)
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
-                payload = self._source, operations, entry.present
+                lifetimes = self._lifetimes.of(written, entry.seq)
+                payload = self._source, operations, entry.present, *([lifetimes] if lifetimes else ())
                 size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[WRITES])
                 fresh.append(Pending(MERGE, AT_ANY, 0, payload, size_bytes=size, since=self._fork, number=entry.seq))
                 self._flying_bytes += size
@@ -363,6 +380,8 @@ class HandOver:
         elif is_wanted and self._replaced and self._env.peers.is_current(self._leader):
             replaced = {key: self._replaced[key] for key in keys if key in self._replaced}
             payload = self._source, writes, timestamps, False, replaced
+        elif is_wanted and (lifetimes := self._lifetimes.of(keys, self._began_at)):
+            payload = self._source, *Values(writes, timestamps, lifetimes=lifetimes)
         else:  # a leader of release 0.3.0 does not check which keys it has
             payload = self._source, datastore.if_absent(writes) if is_conditional else writes, timestamps
         pending = self._send_page(payload)
@@ -425,6 +444,10 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
     """Return the payload of a VALUES request that leaves the leader's keys alone."""
     writes = existing(datastore, values)
     return source, writes, {write[KEYS][0]: 0 for write in writes}, True
+
+
+def _early_in(entry: Entry) -> list[Operation]:
+    return [_whole(one) for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
 
 
 def _whole(operation: Operation) -> Operation:

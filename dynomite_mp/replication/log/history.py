@@ -7,11 +7,11 @@ from array import array
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job, TimedWrite
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     COMMAND,
@@ -24,6 +24,7 @@ from dynomite_mp.protocol.log.entries import (
     KEYS,
     KIND,
     MODIFY,
+    NEW_KEY,
     NO_DEADLINE,
     NUMBER,
     ORIGIN,
@@ -36,6 +37,7 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     Write,
     as_kept,
+    reminder_of,
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
@@ -43,6 +45,7 @@ from dynomite_mp.replication.datacenters.write_times import wall_time
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
+from dynomite_mp.replication.log.renewals import Deadlines, Lifetime, renewed
 
 PAGES_AT_ONCE: Final = 2
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
@@ -80,6 +83,7 @@ class KeyHistory:
     replaced_us: int = 0
     merged_replaced_us: int = 0
     """In a cache: when the leader's side has last replaced the value, and when a merged write has."""
+    deadlines: Deadlines = field(default_factory=Deadlines)
 
 
 class Merge:
@@ -158,6 +162,7 @@ class Merge:
 
     def _add_note(self, history: KeyHistory, timestamp: int, write: Write, is_merged: bool) -> None:
         history.conflicts.note(timestamp, write, is_merged)
+        history.deadlines.note(timestamp, write, is_merged, history.conflicts)
         if not is_merged:  # the rules keep no merged write
             self._loaded_bytes += NOTE_BYTES + len(write[COMMAND]) + len(write[EXPECTED])
         if (rules := self._copy.datastore.flush_rules) and rules.replaces(write):
@@ -192,14 +197,20 @@ class Merge:
                         self._merged.add(key)
                     needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
                     expires = not is_merged and max(write[DEADLINE], entry.present.get(key, 0)) > 0
-                    note = pack((timestamp, write, is_merged, needs_value, expires))
+                    noted = self._as_creation(write) if key in absent and not is_merged else write
+                    note = pack((timestamp, noted, is_merged, needs_value, expires))
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
                         history.notes, history.expires = history.notes + 1, history.expires or expires
-                        self._add_note(history, timestamp, write, is_merged)
+                        self._add_note(history, timestamp, noted, is_merged)
                     self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))
                     yield key, NoteKind.WRITE, entry.seq, timestamp, note
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
+
+    def _as_creation(self, write: Write) -> Write:
+        """Tell the merge rules that a write has found no key, so that no earlier deadline applies to it."""
+        is_plain = write[KIND] == MODIFY and not (write[DEADLINE] or self._copy.datastore.flush_rules)
+        return (*write[:DEADLINE], NEW_KEY) if is_plain else write
 
     def note_flush(self, timestamp: int) -> None:
         """Record the time of a flush. In a cache, the values from before that time conflict with no write."""
@@ -315,7 +326,7 @@ class Merge:
         )
 
     def writes_for(
-        self, operation: Operation, present: dict[bytes, int], now_ms: int
+        self, operation: Operation, present: dict[bytes, int], lifetimes: Mapping[bytes, Lifetime], now_ms: int
     ) -> tuple[list[Write], list[bytes]]:
         """Return the writes that merge an operation, and the keys for which the other side's whole value is needed."""
         if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
@@ -333,9 +344,12 @@ class Merge:
         for write in (part for part in parts if self._is_due(part, operation[TIMESTAMP])):
             keys = write[KEYS]
             is_late = write[KIND] == OVERWRITE and keys in replays
-            deadline = write[DEADLINE] if write[KIND] == EXPECT else present.get(keys[0], NO_DEADLINE) if keys else 0
-            when = operation[TIMESTAMP]
-            merged = self._rules_for(write, present).merge(when, write, deadline, now_ms) if keys else []
+            when, lifetime = operation[TIMESTAMP], lifetimes.get(keys[0]) if keys else None
+            if lifetime and self._waits_for_value(write, lifetime, now_ms):
+                writes.append(reminder_of(write))
+                wanted += keys
+                continue
+            merged = self._merge_write(when, write, present, lifetime, now_ms) if keys else []
             merged = merged and self._beside_dropped(keys[0], when, merged)
             if merged is None or (merged and write[KIND] != OVERWRITE and keys[0] in self._expired):
                 wanted += keys
@@ -347,6 +361,42 @@ class Merge:
                 if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
         return writes, wanted
+
+    def _merge_write(
+        self, timestamp: int, write: Write, present: dict[bytes, int], lifetime: Lifetime | None, now_ms: int
+    ) -> list[Write] | None:
+        key, rules = write[KEYS][0], self._rules_for(write, present)
+        deadline: int | None = present.get(key, NO_DEADLINE)
+        if lifetime:
+            write = self._copy.datastore.postponed(write, lifetime.last_ms)
+            deadline = self._deadlines_of(key).for_merge(timestamp, write, lifetime, rules, now_ms)
+        elif write[KIND] == EXPECT:
+            deadline = write[DEADLINE]
+        write = write if key in present or not (lifetime or key in self._loaded) else self._as_creation(write)
+        return [] if deadline is None else rules.merge(timestamp, write, deadline, now_ms)
+
+    def _deadlines_of(self, key: bytes) -> Deadlines:
+        return history.deadlines if (history := self._history_of(key)) else Deadlines()
+
+    def _waits_for_value(self, write: Write, lifetime: Lifetime, now_ms: int) -> bool:
+        key = write[KEYS][0]
+        if write[KIND] not in (MODIFY, CREATE, EXPECT) or not self.is_complete or self._was_here.get(key):
+            return False
+        return self._deadlines_of(key).needs_value(lifetime, now_ms) and self._notes_of(key) < REPEATED_MOST
+
+    def renewed(self, value: Sequence[Write], lifetime: Lifetime, now_ms: int) -> list[Write] | None:
+        """Return the writes that bring back a key that has expired here. None: the value is an ordinary conflict."""
+        key = value[0][KEYS][0]
+        first_us = self._deadlines_of(key).first_to_repeat_us(lifetime, now_ms)
+        if not (self.is_complete and lifetime.changed_us and self._deadlines_of(key).has_reminders):
+            return None
+        ours, theirs, seen = list[TimedWrite](), list[TimedWrite](), Counter[bytes]()
+        for timestamp, write, is_merged, _, _ in (unpack(one) for _, one in self._scratch.page(key, -1, UNLIMITED)):
+            if timestamp >= (lifetime.began_us if is_merged else first_us):
+                seen[write[COMMAND]] += not is_merged
+                if is_merged or seen[write[COMMAND]] > len(self._shared.get(write[COMMAND], ())):
+                    (theirs if is_merged else ours).append((timestamp, write))
+        return renewed(self._copy.datastore, value, self._conflicts_of(key), ours, theirs, now_ms)
 
     def _is_due(self, write: Write, timestamp: int) -> bool:
         """Take the request's next write, and return whether the merge rules are to get it."""

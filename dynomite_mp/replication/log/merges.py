@@ -19,6 +19,7 @@ from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
 from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.renewals import Lifetime
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
@@ -36,6 +37,7 @@ class Values(NamedTuple):
     """Of a cache whose log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
     is_doubtful: bool = False
     """The sender may or may not have written them. They are only compared."""
+    lifetimes: Mapping[bytes, Lifetime] = {}
 
 
 @dataclass(slots=True)
@@ -130,7 +132,8 @@ class Merges:
         if request.kind == VALUES:
             yield from self._add_values(batch, origin, request, Values(*payload))
         else:
-            operations, present = payload
+            operations, present, *optional = payload
+            lifetimes = {key: Lifetime(*one) for own in optional for key, one in own.items()}
             yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
             yield from merge.look_for_expired(present)
             new = self._ordered(merge, [one for one in operations if not merge.has(one)])
@@ -142,7 +145,7 @@ class Merges:
                     continue
                 if (cost := merge.cost_of(operation[WRITES])) > MANY_COMMANDS:
                     self._env.note_many(min(cost, REPEATED_MOST))
-                writes, keys = merge.writes_for(operation, present, batch.started_us // 1000)
+                writes, keys = merge.writes_for(operation, present, lifetimes, batch.started_us // 1000)
                 if writes:
                     batch.remote_writes += cost // READ_PER_WRITE
                     yield from self._copy.datastore.pause() if cost > MANY_COMMANDS else ()
@@ -186,7 +189,11 @@ class Merges:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
         for key, timestamp in timestamps.items():
-            own = merge.winning([write for write in values.writes if write[KEYS][0] == key], {key: timestamp})
+            value, own = [write for write in values.writes if write[KEYS][0] == key], None
+            if key in values.lifetimes and value:
+                own = merge.renewed(value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
+                self._env.note_many(len(own or ()))
+            own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
             elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write

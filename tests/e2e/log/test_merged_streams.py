@@ -14,6 +14,11 @@ FAILING = {
     "lowered": ("XSETID @ 9-9", "XSETID @ 2-0"),
 }
 SHARED = 4
+ADDITIONS = (
+    lambda client: client.call("XADD", "ids", "MAXLEN", "~", 1000, "*", "f", "v"),
+    lambda client: client.call("EVAL", "return redis.call('xadd', KEYS[1], 'maxlen', 1000, '*', 'f', 1)", 1, "ids"),
+    lambda client: [client.call(*text.split()) for text in ("MULTI", "XADD ids * f v", "EXEC")][-1][0],
+)
 
 
 @contextmanager
@@ -107,9 +112,12 @@ def test_both_sides_of_a_partition_keep_their_entries():
                 for key, (first, second) in FAILING.items():
                     run(ours, key, "XADD @ 5-1 f majority"), run(ours, key, first)
                     run(theirs, key, second), run(theirs, key, "XADD @ * f minority")
+                ids = [[add(client) for add in ADDITIONS * 20] for client in (ours, theirs)]
                 for stream in streams:
                     for client in stream.random.sample([ours, theirs], 2):
                         stream.use(client)
+            sequences = [{name.partition(b"-")[2] for name in own} for own in ids]
+            assert sequences[0].isdisjoint(sequences[1]) and ours.call("XLEN", "ids") == 2 * len(ids[0])
             assert [ours.call("XLEN", key) for key in FAILING] == [2] * len(FAILING)
             for stream in streams:
                 stream.check(ours)

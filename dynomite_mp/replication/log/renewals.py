@@ -1,0 +1,234 @@
+"""Merges keys whose deadlines have passed during a partition.
+
+A hand-over repeats its writes late, so a deadline in them may have passed although a later write has replaced it. The
+sender therefore reads its log once beforehand, and sends each key's Lifetime with the entry. The leader then knows:
+
+    the value has expired at the sender      its writes are dropped, unless the leader's side has renewed it
+    it has expired only at the leader        its writes are logged as reminders; the sender's whole value follows, and
+                                             the leader's writes are merged into that
+    otherwise                                its writes are merged with the last deadline
+
+Invariant: no deadline that was replaced in time deletes a key.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from dynomite_mp.datastore.interface import Conflicts, Datastore, Job, TimedWrite
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
+    COMMAND,
+    CREATE,
+    DEADLINE,
+    EXPECT,
+    KEYS,
+    KIND,
+    MODIFY,
+    NEW_KEY,
+    NO_DEADLINE,
+    OVERWRITE,
+    RELOAD,
+    REPLAY,
+    Entry,
+    Operation,
+    Write,
+    remembered,
+)
+from dynomite_mp.replication.datacenters.lifetime import EXPIRY
+
+MARGIN_MS: Final = 1000  # a key can expire between a decision and its transaction
+SKEW_US: Final = 1000 * MARGIN_MS  # a write that finds no key can have a timestamp from before the deadline
+FIRST_SEQ: Final = attrgetter("first_seq")
+LOOKED_UP_AT_ONCE: Final = 1000
+
+
+class Lifetime(NamedTuple):
+    """One value of the sender's key, from its creation until it expires or is replaced. A deadline of 0 is none."""
+
+    began_us: int
+    """0: before the logs diverged."""
+    first_ms: int
+    """The deadline that it had then."""
+    last_ms: int
+    changed_us: int
+    """When it got that deadline. 0: with the value."""
+    is_gone: bool
+    can_be_sent: bool
+
+    def horizon_ms(self, now_ms: int) -> int:
+        """Return up to when deadlines count as passed. Only a shared value can replace one that has not expired yet."""
+        return now_ms if self.began_us else now_ms + MARGIN_MS
+
+
+@dataclass(slots=True)
+class _Value:
+    first_seq: int
+    began_us: int
+    first_ms: int = 0
+    last_ms: int = 0
+    changed_us: int = 0
+    is_gone: bool = False
+
+
+class SentLifetimes:
+    """The sender's side. Of several values of a key in one entry only the last counts, because it replaces the rest."""
+
+    def __init__(self, datastore: Datastore) -> None:
+        self._datastore, self._kind = datastore, datastore.conflicts().kind
+        self._values: dict[bytes, list[_Value]] = {}  # oldest first
+        self._unchecked: set[bytes] = set()  # the keys whose last values have had a deadline
+        self._uncommitted: set[bytes] = set()
+        self._withholds_all = False
+
+    def note(self, entry: Entry, early: Iterable[Operation], uncommitted: Iterable[bytes]) -> None:
+        """Take the log's next entry, with its operations that are handed over and the keys of its other ones."""
+        self._uncommitted.update(uncommitted)
+        seen, absent = set[bytes](), set(entry.absent)
+        for _, _, timestamp, _, writes, _ in early:
+            for write in (part for whole in writes for part in self._datastore.by_key(whole) if part[KEYS]):
+                key = write[KEYS][0]
+                values = self._values.setdefault(key, [])
+                if key not in seen:
+                    seen.add(key)
+                    found = entry.present.get(key, 0)
+                    if key in absent or (values and values[-1].last_ms and found == NO_DEADLINE):  # emptied in an entry
+                        self._begin(key, entry.seq, timestamp)
+                    elif not values:
+                        values.append(_Value(entry.seq, 0, max(found, 0), max(found, 0)))
+                    elif found > 0 and not values[-1].last_ms:  # as after RENAME
+                        values[-1].last_ms = found
+                self._note_write(key, entry.seq, timestamp, write)
+
+    def _begin(self, key: bytes, seq: int, timestamp: int) -> None:
+        values = self._values[key]
+        if values and (values[-1].first_seq == seq or not (len(values) > 1 or key in self._unchecked)):
+            values.pop()
+        if values:
+            values[-1].is_gone = True
+        values.append(_Value(seq, timestamp))
+        self._unchecked.discard(key)
+
+    def _note_write(self, key: bytes, seq: int, timestamp: int, write: Write) -> None:
+        if write[KIND] in (OVERWRITE, RELOAD):
+            self._begin(key, seq, timestamp)
+        value = self._values[key][-1]
+        if write[KIND] in (MODIFY, REPLAY) and self._kind(write) == EXPIRY:
+            value.last_ms, value.changed_us = max(write[DEADLINE], 0), timestamp
+        elif write[KIND] in (OVERWRITE, CREATE) and write[DEADLINE] > 0:
+            value.last_ms = write[DEADLINE]
+        if write[KIND] != OVERWRITE and (value.last_ms or value.changed_us):
+            self._unchecked.add(key)
+
+    def look_up(self) -> Job[None]:
+        """Ask the datastore which values are gone. The log does not show that an emptied key has lost its deadline."""
+        keys = sorted(self._unchecked)
+        for at in range(0, len(keys), LOOKED_UP_AT_ONCE):
+            for key in (yield from self._datastore.missing(keys[at : at + LOOKED_UP_AT_ONCE])):
+                self._values[key][-1].is_gone = True
+
+    def withhold_values(self) -> None:
+        """Take note that the log or the datastore is incomplete."""
+        self._withholds_all = True
+
+    def of(self, keys: Iterable[bytes], seq: int) -> dict[bytes, Lifetime]:
+        """Return the lifetimes in that entry of the keys that have had a deadline."""
+        found = {}
+        for key in keys:
+            values = self._values.get(key, [])
+            if (len(values) > 1 or key in self._unchecked) and (at := bisect_right(values, seq, key=FIRST_SEQ)):
+                one = values[at - 1]
+                can_be_sent = not (one.is_gone or self._withholds_all or key in self._uncommitted)
+                found[key] = Lifetime(one.began_us, one.first_ms, one.last_ms, one.changed_us, one.is_gone, can_be_sent)
+        return found
+
+
+@dataclass(slots=True)
+class Deadlines:
+    """The leader's side: what the writes in its log have done to one key's deadline since the logs diverged."""
+
+    first_change_us: int = 0
+    deadline_ms: int = 0
+    expired_ms: int = 0
+    """The last earlier deadline that has passed before its replacement."""
+    overwritten_us: int = 0
+    """By the leader's side."""
+    created_us: int = 0
+    """By the leader's side, with a write that found no key."""
+    replaced_us: int = 0
+    """By an overwrite of either side."""
+    has_reminders: bool = False
+
+    def note(self, timestamp: int, write: Write, is_merged: bool, rules: Conflicts) -> None:
+        kind, deadline_ms = write[KIND], write[DEADLINE]
+        self.has_reminders |= is_merged and kind == CANCELLED and bool(remembered(write)[COMMAND]) and not deadline_ms
+        if kind == OVERWRITE:
+            self.replaced_us = max(self.replaced_us, timestamp)
+            self.overwritten_us = max(self.overwritten_us, 0 if is_merged else timestamp)
+        is_creation = (deadline_ms == NEW_KEY and not is_merged) or (kind == CREATE and deadline_ms > 0)
+        if is_creation and not is_merged:
+            self.created_us = timestamp
+        if kind == OVERWRITE or is_creation or (kind in (MODIFY, REPLAY) and rules.kind(write) == EXPIRY):
+            if 0 < 1000 * self.deadline_ms <= timestamp + SKEW_US * is_creation:
+                self.expired_ms = min(self.deadline_ms, timestamp // 1000)
+            self.first_change_us = self.first_change_us or timestamp + SKEW_US * is_creation
+            self.deadline_ms = max(deadline_ms, 0)
+
+    def _expired_us(self, theirs: Lifetime, now_ms: int) -> int:
+        """Return when the key has last expired or is about to, or 0."""
+        first_ms = 0 if 0 < self.first_change_us < 1000 * theirs.first_ms else theirs.first_ms
+        return 1000 * max(
+            self.expired_ms, *(one * (one <= theirs.horizon_ms(now_ms)) for one in (self.deadline_ms, first_ms))
+        )
+
+    def needs_value(self, theirs: Lifetime, now_ms: int) -> bool:
+        """Return whether the sender has renewed a value that has expired here, or that is about to expire."""
+        is_missing = self._expired_us(theirs, now_ms) > theirs.began_us or 0 < theirs.last_ms <= theirs.horizon_ms(
+            now_ms
+        )
+        return is_missing and theirs.can_be_sent and bool(theirs.changed_us) and self.overwritten_us <= theirs.began_us
+
+    def for_merge(self, timestamp: int, write: Write, theirs: Lifetime, rules: Conflicts, now_ms: int) -> int | None:
+        """Return the key's deadline as Conflicts.merge takes it. None: the write has expired."""
+        if theirs.began_us and theirs.last_ms > now_ms:  # the hand-over has all writes of that value
+            return 0
+        if not (theirs.is_gone and 0 < theirs.last_ms <= now_ms):
+            return theirs.first_ms if theirs.first_ms and self._expired_us(theirs, now_ms) else theirs.last_ms
+        if write[KIND] in (OVERWRITE, RELOAD):
+            return 0
+        if rules.kind(write) == EXPIRY:
+            return 0 if timestamp >= theirs.changed_us else None
+        is_same = max(self.created_us, self.overwritten_us) < 1000 * theirs.last_ms
+        return 0 if is_same and self.first_change_us and self._expired_us(theirs, now_ms) < timestamp else None
+
+    def first_to_repeat_us(self, theirs: Lifetime, now_ms: int) -> int:
+        """Return from when on the leader's writes belong to the sender's value."""
+        return min(theirs.began_us, max(self._expired_us(theirs, now_ms), self.replaced_us))
+
+
+def renewed(
+    datastore: Datastore, value: Sequence[Write], conflicts: Conflicts, ours: Sequence[TimedWrite],
+    theirs: Sequence[TimedWrite], now_ms: int,
+) -> list[Write] | None:  # fmt: skip
+    """Merge the leader's writes into the sender's whole value, which has `theirs`. None: no rule applies."""
+    rules, found, changes = datastore.conflicts(), list(value), list[TimedWrite]()
+    rules.note_fork(False)
+    for timestamp, write in ((when, remembered(one)) for when, one in theirs):
+        if write[KIND] == MODIFY and rules.kind(write) == EXPIRY:
+            changes = [(timestamp, write)]
+        elif write[KIND] == MODIFY:
+            rules.note(timestamp, write, False)
+    if len(value) == 1 and rules.is_removal(value[0]):  # it has expired at the sender meanwhile
+        return [write for when, change in changes for write in conflicts.merge(when, change, 0, now_ms) or ()]
+    changed_us = max((when for when, _ in changes), default=0)
+    later = [at for at, (when, write) in enumerate(ours) if when > changed_us and rules.kind(write) == EXPIRY]
+    for at, (timestamp, write) in enumerate(ours):
+        is_change = rules.kind(write) == EXPIRY
+        if write[KIND] != EXPECT and (not is_change or at in later[-1:]):
+            own = datastore.conflicts() if is_change or write[KIND] == CREATE else rules
+            if write[KIND] == OVERWRITE or (merged := own.merge(timestamp, write, 0, now_ms)) is None:
+                return None
+            found += ((REPLAY, *one[1:DEADLINE], max(one[DEADLINE], 0)) for one in merged if one[COMMAND])
+    return found
