@@ -307,6 +307,14 @@ class EntryLog:
                 after = page[-1].seq
                 yield page
 
+    def peeked_pages(self, after: int) -> Iterator[list[Entry]]:
+        """Like `pages`, but the entries before a damaged one stay readable. An empty page stands for skipped ones."""
+        step = 1
+        while (seq := max(after + 1, self.first)) <= self.last:
+            page = [entry_of(one) for one in self._records.peek(seq, READ_BYTES)]
+            after, step = (page[-1].seq, 1) if page else (seq + step - 1, 2 * step)
+            yield page
+
     def began_us(self) -> int:
         """Return when the first elected leader began, or 0. Every leader finds the same time, so it names the log."""
         entries = (one for page in self.pages(0) for one in page)

@@ -133,7 +133,7 @@ class HandOver:
         self._cursor = 0 if ballot.has_prior_keys else None
         self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
         self._lifetimes = SentLifetimes(copy.datastore)
-        self._unread = copy.log.pages(after) if self._sets_aside and not self._is_following else None  # for those
+        self._unread = copy.log.peeked_pages(after) if self._sets_aside and not self._is_following else None
         self._doubtful_cursor: int | None = None
         self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have
         self._doubtful: list[bytes] = []  # to be compared, and not yet sent
@@ -272,14 +272,14 @@ class HandOver:
         ]
 
     def _read_lifetimes(self, pages: Iterator[list[Entry]]) -> Job[None]:
-        for entry in (page := next(pages, [])):
+        for entry in (page := next(pages, None)) or ():
             others = (one[WRITES] for one in entry.operations if one[SOURCE] in NEVER_EARLY)
             self._lifetimes.note(entry, _early_in(entry), (key for own in others for one in own for key in one[KEYS]))
-        if not page:
+        if page is None:
             yield from self._lifetimes.look_up()
             self._unread = None
-            if not self._copy.has_position or self._unsure_through > self._after:
-                self._lifetimes.withhold_values()
+        if page == [] or not self._copy.has_position or self._unsure_through > self._after:
+            self._lifetimes.withhold_values()
         yield from self._copy.datastore.pause()
 
     def _send_entries(self) -> Job[None]:

@@ -62,6 +62,9 @@ class Records(Protocol):
         """Read records from the given one on: about that many bytes, and at least one record. If that one is damaged,
         there are none, and `first` moves behind it."""
 
+    def peek(self, number: int, size_bytes: int) -> list[bytes]:
+        """The same, but `first` stays."""
+
     def truncate(self, last: int) -> None: ...
 
     def reset(self, last: int) -> None:

@@ -22,7 +22,7 @@ from dynomite_mp.replication.log.stored_state import record_in
 
 from . import runs
 from .disk import flipped
-from .ledger import Ledger
+from .ledger import Ledger, is_whole
 from .store_commands import Keys
 from .world import World
 
@@ -123,6 +123,13 @@ DAMAGES = {
 
 
 # ---- other faults: each begins, and returns what ends it
+
+
+def _can_supply(machine, shard):
+    if machine.node is None or shard.name not in machine.node.replicas:
+        return is_whole(machine, shard)
+    status = machine.node.replicas[shard.name].status()
+    return is_whole(machine, shard) and not (status.is_dirty or status.sync or status.unmerged)
 
 
 def _clock_ahead(run, machines):
@@ -246,7 +253,7 @@ class Disaster:
         self.events, self.problems = [f"{racks}x{nodes_per_rack} {self.level} {log_bytes=} {self.is_slow=}"], []
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.declared, self.last_steps = [], []
-        self.has_wrong_clocks = self._is_over = self._has_chosen_leader = False
+        self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._had_no_supplier = False
         self._kept_counts, self._stops = Counter(), Counter()
 
     def note(self, *words):
@@ -307,6 +314,15 @@ class Disaster:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has")
                 self._kept_counts[machine] = count
             self.world.at(30_000, self._watch)
+
+    def _watch_suppliers(self):
+        """A leader whose clock was ahead must report a possible loss if no other replica is whole."""
+        world = self.world
+        for shard in world.shards:
+            if (leader := world.leader_of(shard)) and leader.node.replicas[shard.name].copy.expired_ms:
+                others = (one for one in world.machines.values() if one.member in shard.members and one is not leader)
+                self._had_no_supplier |= not any(_can_supply(one, shard) for one in others)
+        world.at(5000, self._watch_suppliers)
 
     def _begin(self, name, machines):
         return OTHERS[name](self, machines) if name in OTHERS else runs.FAULTS[name](self.world, *machines)
@@ -415,6 +431,7 @@ class Disaster:
         may_have_lost = world.counts["log_unclean_elections"] or "older_machine" in self.faults or self.declared
         may_have_lost = may_have_lost or (not is_quorum and world.counts["log_incomplete_merges"])
         may_have_lost = may_have_lost or (self.has_wrong_clocks and world.counts["accepted expiries"])
+        may_have_lost = may_have_lost or self._had_no_supplier
         if any(one.copy.ballot.has_lost_writes for one in replicas) and not may_have_lost:
             self.problems.append("lost writes are reported without a cause that the manual names")
 
@@ -434,6 +451,8 @@ class Disaster:
         for machine in machines[:3]:
             self._client(machine)
         self._watch()
+        if "clock" in self.faults:
+            self._watch_suppliers()
         for _ in range(3):
             self._round()
         self._is_over = True

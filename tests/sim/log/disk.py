@@ -37,14 +37,17 @@ class MemoryRecords:
             raise _no_space()
         self.items += [(record, checksums.checksum_of(record)) for record in records]
 
-    def read(self, number, size_bytes):
+    def peek(self, number, size_bytes):
         at, found = number - self.first, []
         for record, checksum in self.items[at : at + 1 + size_bytes // 8192]:
             if not checksums.is_intact(record, checksum):
                 break
             found.append(record)
-        if not found:
-            self.first, self.items = number + 1, self.items[at + 1 :]
+        return found
+
+    def read(self, number, size_bytes):
+        if not (found := self.peek(number, size_bytes)):
+            self.first, self.items = number + 1, self.items[number - self.first + 1 :]
         return found
 
     def truncate(self, last):

@@ -75,6 +75,7 @@ class MovingDisaster(Disaster):
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
         self.problems, self.declared, self.last_steps = [], [], []
         self._unmapped, self._restored, self._stops = set(), set(), Counter()
+        self._had_no_supplier = False
         self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False

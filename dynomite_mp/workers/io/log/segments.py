@@ -192,12 +192,14 @@ class SegmentFiles:
         newest.size_bytes = end
         self.last += len(records)
 
-    def read(self, number: int, size_bytes: int) -> list[bytes]:
-        place = bisect_right(self._segments, number, key=lambda segment: segment.first) - 1
-        segment = self._segments[place]
+    def _place_of(self, number: int) -> int:
+        return bisect_right(self._segments, number, key=lambda segment: segment.first) - 1
+
+    def peek(self, number: int, size_bytes: int) -> list[bytes]:
+        segment = self._segments[self._place_of(number)]
         ends, at = segment.index(), number - segment.first
         if at >= len(ends):
-            return self._skip_damage(segment, self._segments[place + 1].first)
+            return []
         start = ends[at - 1] if at else 0
         stop = max(at + 1, bisect_right(ends, start + size_bytes))
         content, found = _content_of(segment.path, start, ends[stop - 1] - start), []
@@ -206,9 +208,14 @@ class SegmentFiles:
             if not record or not is_intact(record, HEAD.unpack_from(content, begin - start)[1]):
                 break
             found.append(record)
-        return found or self._skip_damage(segment, number + 1)
+        return found
 
-    def _skip_damage(self, segment: Segment, following: int) -> list[bytes]:
+    def read(self, number: int, size_bytes: int) -> list[bytes]:
+        if found := self.peek(number, size_bytes):
+            return found
+        place = self._place_of(number)
+        segment = self._segments[place]
+        following = number + 1 if number - segment.first < len(segment.index()) else self._segments[place + 1].first
         log.error("%s is damaged before its record %d; only the later records are used", segment.path, following)
         self._readable_from = following
         return []
