@@ -373,8 +373,8 @@ class Datastore(Protocol):
     def emptied_by(self, write: Write) -> Collection[int]:
         """The databases whose keys a write without keys deletes or moves."""
 
-    def postponed(self, write: Write, deadline_ms: int) -> Write:
-        """The same write with that deadline, if it sets an earlier one. 0 is none. A cache may keep the earlier one."""
+    def with_deadline(self, write: Write, deadline_ms: int) -> Write:
+        """The same write with that deadline, if it sets one. 0 is none. A cache may keep the write's own."""
 
     def executor(self, side: int = 0) -> Executor:
         """Leaders with different values of `side` generate different ids. It is 0 for an elected leader."""

@@ -98,7 +98,7 @@ class MemcacheStore:
     def executor(self, side: int = 0) -> MemcacheExecutor:
         return MemcacheExecutor(self._transactions, self._keyspace, self._ids)
 
-    def postponed(self, write: Write, deadline_ms: int) -> Write:
+    def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return write
 
     def conflicts(self) -> ItemConflicts:

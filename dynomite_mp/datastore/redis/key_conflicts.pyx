@@ -28,6 +28,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 cdef enum:
     NEVER = -1
     EXPIRY_MARGIN_MS = 1000
+    DAY_MS = 86_400_000
     ASSIGNED_WHEN = 0               # a field of the values of KeyConflicts.assigned
 
 cdef tuple UNASSIGNED = (NEVER, False)
@@ -229,6 +230,10 @@ cdef class KeyConflicts:
         if 0 < write[DEADLINE] <= now_ms:
             again = self.repeated(survivors_of(self.writes, write[DEADLINE]), True)
             return None if again is None else [write, *again]
+        if self.has_fork and write[DEADLINE] <= 0 and not is_gone:
+            # A PERSIST without effect is not logged, and another hand-over's earlier deadline would then win.
+            command = request(b"PEXPIREAT", PARSER.parsed(write).head[1], now_ms + DAY_MS)
+            return [(REPLAY, write[DATABASE], write[KEYS], command, b"", now_ms + DAY_MS), write]
         return None if is_gone else [write]  # a renewal brings the key back
 
     cdef list replaced(self, int64_t timestamp, tuple write, int64_t now_ms):
@@ -326,10 +331,10 @@ def by_key(tuple write):
     return [(kind, database, (key,), one, b"", 0) for key, one in commands.items()]
 
 
-def postponed(tuple write, deadline_ms):
-    """See datastore.interface.Datastore.postponed."""
+def with_deadline(tuple write, deadline_ms):
+    """See datastore.interface.Datastore.with_deadline."""
     kind, database, keys, command, expected, own_ms = write
-    if own_ms <= 0 or 0 < deadline_ms <= own_ms or kind not in (MODIFY, OVERWRITE, CREATE, EXPECT):
+    if own_ms <= 0 or deadline_ms == own_ms or kind not in (MODIFY, OVERWRITE, CREATE, EXPECT):
         return write
     name, key, *rest = words_in(command)
     if name.lower() == b"set":

@@ -78,7 +78,7 @@ def name_of(write: Write) -> bytes:
 
 def accumulates(write: Write) -> str:
     """See Datastore.accumulates."""
-    meaning = MEANINGS.get(name_of(write), OTHER) if write[KIND] == MODIFY and not write[DEADLINE] else OTHER
+    meaning = MEANINGS.get(name_of(write), OTHER) if write[KIND] == MODIFY and write[DEADLINE] <= 0 else OTHER
     return meaning.family if meaning.action in ("commute", "add", "push") else ""
 
 

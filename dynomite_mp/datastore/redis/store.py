@@ -13,7 +13,7 @@ from dynomite_mp.datastore.redis.executor import RedisExecutor
 from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.folding import folded
-from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, postponed
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, with_deadline
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
@@ -126,8 +126,8 @@ class RedisStore:
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
 
-    def postponed(self, write: Write, deadline_ms: int) -> Write:
-        return postponed(write, deadline_ms)
+    def with_deadline(self, write: Write, deadline_ms: int) -> Write:
+        return with_deadline(write, deadline_ms)
 
     def accumulates(self, write: Write) -> str:
         return merge.accumulates(write)

@@ -132,7 +132,7 @@ class HandOver:
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
         self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
-        self._lifetimes = SentLifetimes(copy.datastore)
+        self._lifetimes = SentLifetimes(copy.datastore, env.commands)
         self._unread = copy.log.peeked_pages(after) if self._sets_aside and not self._is_following else None
         self._doubtful_cursor: int | None = None
         self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have

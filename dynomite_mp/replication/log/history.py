@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job, TimedWrite
+from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     COMMAND,
@@ -45,7 +45,7 @@ from dynomite_mp.replication.datacenters.write_times import wall_time
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, EntryLog, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
-from dynomite_mp.replication.log.renewals import Deadlines, Lifetime, renewed
+from dynomite_mp.replication.log.renewals import RENEWED, Deadlines, Lifetime, by_side, renewed
 
 PAGES_AT_ONCE: Final = 2
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
@@ -173,7 +173,7 @@ class Merge:
 
     def _read(self, entry: Entry) -> Iterator[Note]:
         absent = set(entry.absent)
-        for origin, number, stamped, _, writes, source in entry.operations:
+        for origin, number, stamped, reply, writes, source in entry.operations:
             timestamp = wall_time(entry, stamped, source)
             insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
@@ -183,6 +183,7 @@ class Merge:
                 for own, last in entry.origins.items():
                     self._checkpointed.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
             has_no_new_write = source == FROM_REMOTE_VALUE and not timestamp  # see write_times.py
+            has_no_new_write |= source > FROM_REMOTE_VALUE and reply == RENEWED
             if has_no_new_write or (timestamp < self._concurrent_us and source != self._source):
                 continue
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
@@ -368,11 +369,11 @@ class Merge:
         key, rules = write[KEYS][0], self._rules_for(write, present)
         deadline: int | None = present.get(key, NO_DEADLINE)
         if lifetime:
-            write = self._copy.datastore.postponed(write, lifetime.last_ms)
+            write = self._copy.datastore.with_deadline(write, lifetime.last_ms)
             deadline = self._deadlines_of(key).for_merge(timestamp, write, lifetime, rules, now_ms)
         elif write[KIND] == EXPECT:
             deadline = write[DEADLINE]
-        write = write if key in present or not (lifetime or key in self._loaded) else self._as_creation(write)
+        write = write if key in present else self._as_creation(write)
         return [] if deadline is None else rules.merge(timestamp, write, deadline, now_ms)
 
     def _deadlines_of(self, key: bytes) -> Deadlines:
@@ -390,12 +391,8 @@ class Merge:
         first_us = self._deadlines_of(key).first_to_repeat_us(lifetime, now_ms)
         if not (self.is_complete and lifetime.changed_us and self._deadlines_of(key).has_reminders):
             return None
-        ours, theirs, seen = list[TimedWrite](), list[TimedWrite](), Counter[bytes]()
-        for timestamp, write, is_merged, _, _ in (unpack(one) for _, one in self._scratch.page(key, -1, UNLIMITED)):
-            if timestamp >= (lifetime.began_us if is_merged else first_us):
-                seen[write[COMMAND]] += not is_merged
-                if is_merged or seen[write[COMMAND]] > len(self._shared.get(write[COMMAND], ())):
-                    (theirs if is_merged else ours).append((timestamp, write))
+        notes = (unpack(one)[:3] for _, one in self._scratch.page(key, -1, UNLIMITED))
+        ours, theirs = by_side(notes, first_us, lifetime.began_us, self._shared)
         return renewed(self._copy.datastore, value, self._conflicts_of(key), ours, theirs, now_ms)
 
     def _is_due(self, write: Write, timestamp: int) -> bool:

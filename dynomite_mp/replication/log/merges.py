@@ -19,7 +19,7 @@ from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
 from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.renewals import Lifetime
+from dynomite_mp.replication.log.renewals import RENEWED, Lifetime
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
@@ -193,13 +193,14 @@ class Merges:
             if key in values.lifetimes and value:
                 own = merge.renewed(value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
                 self._env.note_many(len(own or ()))
+            reply = None if own is None else RENEWED
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
             elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write
                 own = own or [rules.miss(key)]
             if own:
-                batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, None, source)
+                batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
 
     def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
         """Keep the values that differ from the leader's. If the leader's side has written one, it may be just stale."""

@@ -12,12 +12,13 @@ Invariant: no deadline that was replaced in time deletes a key.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence, Sized
 from dataclasses import dataclass
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Conflicts, Datastore, Job, TimedWrite
+from dynomite_mp.datastore.interface import WHEN, Commands, Conflicts, Datastore, Job, TimedWrite
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
@@ -37,11 +38,16 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     remembered,
 )
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 
 MARGIN_MS: Final = 1000  # a key can expire between a decision and its transaction
+TRANSACTION_MS: Final = 20  # the usual time for that
 SKEW_US: Final = 1000 * MARGIN_MS  # a write that finds no key can have a timestamp from before the deadline
 FIRST_SEQ: Final = attrgetter("first_seq")
+LATEST_MS: Final = 1 << 63
+RENEWED: Final = pack([])
+"""The reply of an operation from `renewed`. Other merges skip it, because the log has its writes one by one."""
 LOOKED_UP_AT_ONCE: Final = 1000
 
 
@@ -71,12 +77,20 @@ class _Value:
     last_ms: int = 0
     changed_us: int = 0
     is_gone: bool = False
+    written_us: int = 0
+    may_be_empty: bool = False
+
+    def persist(self) -> None:
+        """A key also loses its deadline if it is emptied and filled again. That counts as a renewal."""
+        if self.last_ms:
+            self.last_ms, self.changed_us = 0, self.written_us
 
 
 class SentLifetimes:
     """The sender's side. Of several values of a key in one entry only the last counts, because it replaces the rest."""
 
-    def __init__(self, datastore: Datastore) -> None:
+    def __init__(self, datastore: Datastore, commands: Commands) -> None:
+        self._may_empty = commands.may_empty
         self._datastore, self._kind = datastore, datastore.conflicts().kind
         self._values: dict[bytes, list[_Value]] = {}  # oldest first
         self._unchecked: set[bytes] = set()  # the keys whose last values have had a deadline
@@ -90,17 +104,25 @@ class SentLifetimes:
         for _, _, timestamp, _, writes, _ in early:
             for write in (part for whole in writes for part in self._datastore.by_key(whole) if part[KEYS]):
                 key = write[KEYS][0]
-                values = self._values.setdefault(key, [])
                 if key not in seen:
                     seen.add(key)
-                    found = entry.present.get(key, 0)
-                    if key in absent or (values and values[-1].last_ms and found == NO_DEADLINE):  # emptied in an entry
-                        self._begin(key, entry.seq, timestamp)
-                    elif not values:
-                        values.append(_Value(entry.seq, 0, max(found, 0), max(found, 0)))
-                    elif found > 0 and not values[-1].last_ms:  # as after RENAME
-                        values[-1].last_ms = found
+                    self._note_found(key, entry.seq, timestamp, None if key in absent else entry.present.get(key, 0))
                 self._note_write(key, entry.seq, timestamp, write)
+
+    def _note_found(self, key: bytes, seq: int, timestamp: int, found_ms: int | None) -> None:
+        """Take the deadline that the key had before an entry. None: it was missing. 0: the entry does not say."""
+        if key not in self._values:
+            first_ms = max(found_ms or 0, 0)
+            self._values[key] = [_Value(seq, timestamp if found_ms is None else 0, first_ms, first_ms)]
+            return
+        value = self._values[key][-1]
+        if found_ms is None and 0 < 1000 * value.last_ms <= timestamp + (0 if value.may_be_empty else SKEW_US):
+            value.last_ms = min(value.last_ms, timestamp // 1000)
+            self._begin(key, seq, timestamp)
+        elif found_ms is None or found_ms == NO_DEADLINE:
+            value.persist()
+        elif not value.last_ms:  # as after RENAME
+            value.last_ms = found_ms
 
     def _begin(self, key: bytes, seq: int, timestamp: int) -> None:
         values = self._values[key]
@@ -112,9 +134,13 @@ class SentLifetimes:
         self._unchecked.discard(key)
 
     def _note_write(self, key: bytes, seq: int, timestamp: int, write: Write) -> None:
+        if write[KIND] == RELOAD and self._values[key][-1].last_ms > timestamp // 1000:
+            self._values[key][-1].persist()
         if write[KIND] in (OVERWRITE, RELOAD):
             self._begin(key, seq, timestamp)
         value = self._values[key][-1]
+        if write[KIND] != EXPECT:
+            value.written_us, value.may_be_empty = timestamp, value.last_ms > 0 and self._may_empty(write[COMMAND])
         if write[KIND] in (MODIFY, REPLAY) and self._kind(write) == EXPIRY:
             value.last_ms, value.changed_us = max(write[DEADLINE], 0), timestamp
         elif write[KIND] in (OVERWRITE, CREATE) and write[DEADLINE] > 0:
@@ -123,11 +149,16 @@ class SentLifetimes:
             self._unchecked.add(key)
 
     def look_up(self) -> Job[None]:
-        """Ask the datastore which values are gone. The log does not show that an emptied key has lost its deadline."""
+        """Ask the datastore what no entry shows: which last values are gone, and which have lost their deadlines."""
         keys = sorted(self._unchecked)
         for at in range(0, len(keys), LOOKED_UP_AT_ONCE):
-            for key in (yield from self._datastore.missing(keys[at : at + LOOKED_UP_AT_ONCE])):
-                self._values[key][-1].is_gone = True
+            page = keys[at : at + LOOKED_UP_AT_ONCE]
+            expiring = set((yield from self._datastore.expiring(page, LATEST_MS)))
+            missing = set((yield from self._datastore.missing(page)))
+            for key in page:
+                self._values[key][-1].is_gone = key in missing
+                if key not in missing and key not in expiring and key not in self._uncommitted:
+                    self._values[key][-1].persist()
 
     def withhold_values(self) -> None:
         """Take note that the log or the datastore is incomplete."""
@@ -157,6 +188,8 @@ class Deadlines:
     """By the leader's side."""
     created_us: int = 0
     """By the leader's side, with a write that found no key."""
+    changed_us: int = 0
+    """By the leader's side, with an overwrite or a change of the deadline."""
     replaced_us: int = 0
     """By an overwrite of either side."""
     has_reminders: bool = False
@@ -175,6 +208,7 @@ class Deadlines:
                 self.expired_ms = min(self.deadline_ms, timestamp // 1000)
             self.first_change_us = self.first_change_us or timestamp + SKEW_US * is_creation
             self.deadline_ms = max(deadline_ms, 0)
+            self.changed_us = max(self.changed_us, 0 if is_merged or is_creation or kind == REPLAY else timestamp)
 
     def _expired_us(self, theirs: Lifetime, now_ms: int) -> int:
         """Return when the key has last expired or is about to, or 0."""
@@ -192,20 +226,37 @@ class Deadlines:
 
     def for_merge(self, timestamp: int, write: Write, theirs: Lifetime, rules: Conflicts, now_ms: int) -> int | None:
         """Return the key's deadline as Conflicts.merge takes it. None: the write has expired."""
-        if theirs.began_us and theirs.last_ms > now_ms:  # the hand-over has all writes of that value
+        margin_ms = MARGIN_MS if rules.merge_value(0) else TRANSACTION_MS  # its value would replace concurrent writes
+        if theirs.began_us and theirs.last_ms > now_ms + margin_ms:  # the hand-over has all writes of that value
             return 0
-        if not (theirs.is_gone and 0 < theirs.last_ms <= now_ms):
-            return theirs.first_ms if theirs.first_ms and self._expired_us(theirs, now_ms) else theirs.last_ms
-        if write[KIND] in (OVERWRITE, RELOAD):
+        if not theirs.is_gone:
+            is_missing = theirs.first_ms and not self.overwritten_us and self._expired_us(theirs, now_ms)
+            return theirs.first_ms if is_missing else theirs.last_ms
+        if write[KIND] in (OVERWRITE, RELOAD) or not 0 < theirs.last_ms <= now_ms:
             return 0
         if rules.kind(write) == EXPIRY:
             return 0 if timestamp >= theirs.changed_us else None
         is_same = max(self.created_us, self.overwritten_us) < 1000 * theirs.last_ms
-        return 0 if is_same and self.first_change_us and self._expired_us(theirs, now_ms) < timestamp else None
+        is_renewed = self.changed_us > max(theirs.changed_us, theirs.began_us)
+        return 0 if is_same and is_renewed and self._expired_us(theirs, now_ms) < timestamp else None
 
     def first_to_repeat_us(self, theirs: Lifetime, now_ms: int) -> int:
         """Return from when on the leader's writes belong to the sender's value."""
         return min(theirs.began_us, max(self._expired_us(theirs, now_ms), self.replaced_us))
+
+
+def by_side(
+    notes: Iterable[tuple[int, Write, bool]], ours_from_us: int, theirs_from_us: int, shared: Mapping[bytes, Sized]
+) -> tuple[list[TimedWrite], list[TimedWrite]]:
+    """Divide a key's writes. The leader's include those of other hand-overs, but none that both sides have executed."""
+    ours, theirs, seen = list[TimedWrite](), list[TimedWrite](), Counter[bytes]()
+    for timestamp, logged, is_merged in notes:
+        write = remembered(logged)
+        if timestamp >= (theirs_from_us if is_merged else ours_from_us) and write[KIND] not in (EXPECT, REPLAY):
+            seen[write[COMMAND]] += not is_merged
+            if is_merged or seen[write[COMMAND]] > len(shared.get(write[COMMAND], ())):
+                (theirs if is_merged else ours).append((timestamp, write))
+    return sorted(ours, key=itemgetter(WHEN)), theirs
 
 
 def renewed(
@@ -215,7 +266,7 @@ def renewed(
     """Merge the leader's writes into the sender's whole value, which has `theirs`. None: no rule applies."""
     rules, found, changes = datastore.conflicts(), list(value), list[TimedWrite]()
     rules.note_fork(False)
-    for timestamp, write in ((when, remembered(one)) for when, one in theirs):
+    for timestamp, write in theirs:
         if write[KIND] == MODIFY and rules.kind(write) == EXPIRY:
             changes = [(timestamp, write)]
         elif write[KIND] == MODIFY:
@@ -226,7 +277,7 @@ def renewed(
     later = [at for at, (when, write) in enumerate(ours) if when > changed_us and rules.kind(write) == EXPIRY]
     for at, (timestamp, write) in enumerate(ours):
         is_change = rules.kind(write) == EXPIRY
-        if write[KIND] != EXPECT and (not is_change or at in later[-1:]):
+        if not is_change or at in later[-1:]:
             own = datastore.conflicts() if is_change or write[KIND] == CREATE else rules
             if write[KIND] == OVERWRITE or (merged := own.merge(timestamp, write, 0, now_ms)) is None:
                 return None

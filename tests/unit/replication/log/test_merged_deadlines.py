@@ -4,12 +4,14 @@ from random import Random
 
 import pytest
 
-from tests.sim.log.runs import ask, differences, partition, settle, started
+from dynomite_mp.replication.log import hand_over
+from tests.kit.operations import Transaction
+from tests.sim.log.runs import ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, stored
 from tests.sim.log.world import UNIX_START_US
 
 KEYS, TURNS = 12, 9
-TURN_MS = 3000  # at most
+TURN_MS = 4000  # at most
 
 
 class Key:
@@ -20,7 +22,7 @@ class Key:
         self.events, self.added = [], {}  # when each element was added
         self.last_seen_ms = {}  # of each element, on any side
         self.changes = []  # when, the side, and the deadline or 0
-        self.rates = [(rng.choice((0, 0.3, 1)), rng.choice((0, 0, 0.3, 1))) for _ in range(2)]
+        self.rates = [(rng.choice((0, 0.3, 1)), rng.choice((0, 0, 0.3, 1))) for _ in range(3)]
 
     def add(self, machine, side):
         self.added[element := b"%d" % len(self.added)] = now_ms(machine)
@@ -40,12 +42,13 @@ class Key:
         machine.store.keys.now_ms = now_ms(machine)
         return list(stored(machine, self.name) or ()) if machine.store.keys.get(self.name.encode()) else []
 
-    def deadlines_that_count(self, end_ms):
-        """Those that have passed, and that no side had replaced by then."""
-        for at, (_, _, deadline) in enumerate(self.changes):
-            later = self.changes[at + 1 :]
-            if 0 < deadline <= end_ms and not any(when < deadline for when, _, _ in later):
-                yield deadline
+    def expired_ms(self, holder, end_ms):
+        """Return the last deadline that neither its own side nor the holder of a value has replaced in time."""
+        passed = [0]
+        for at, (_, side, deadline) in enumerate(self.changes):
+            later = (when for when, own, _ in self.changes[at + 1 :] if own in (side, holder))
+            passed += [deadline] if deadline <= min(end_ms, next(later, end_ms)) else []
+        return max(passed)
 
 
 def now_ms(machine):
@@ -54,30 +57,30 @@ def now_ms(machine):
 
 def problems_of(seed):
     rng, world = Random(seed), started()
-    sides = leader_first(world)[2], leader_first(world)[seed % 2]
+    sides = rng.sample(leader_first(world), 2 + seed % 2)
     keys = [Key(f"k{number}", rng) for number in range(KEYS)]
     for key in keys:
         for step in (key.add, key.change)[: rng.randrange(3)]:
             step(sides[0], None)
-    heal = partition(world, [sides[1].member])
+    heals = [partition(world, [one.member]) for one in sides[1:]]
     world.run(2)
     for _ in range(TURNS):
-        for key, side in ((key, side) for key in keys for side in rng.sample(range(2), 2)):
+        for key, side in ((key, side) for key in keys for side in rng.sample(range(len(sides)), len(sides))):
             key.last_seen_ms |= dict.fromkeys(key.at(sides[side]), now_ms(sides[side]))
             for step, rate in zip((key.add, key.change), key.rates[side], strict=True):
                 if rng.random() < rate:
                     step(sides[side], side)
         world.run(0.9)
     held = {key: [key.at(machine) for machine in sides] for key in keys}
-    heal()
+    for heal in heals:
+        heal()
     settle(world)
     yield from differences(world)
     for key in keys:
         found, alive = key.at(sides[0]), {one for own in held[key] for one in own}
-        passed = list(key.deadlines_that_count(now_ms(sides[0])))
-        expired_ms = max(passed, default=0)
-        # A side's value stays whole if it is younger than the last deadline that nobody has replaced.
-        due = {one for own in held[key] if own and min(map(key.added.get, own)) > expired_ms for one in own}
+        due = set()
+        for side, own in enumerate(held[key]):  # a value stays whole if it is younger than that deadline
+            due.update(own if own and min(map(key.added.get, own)) > key.expired_ms(side, now_ms(sides[0])) else ())
         oldest_ms = min(map(key.added.get, alive), default=now_ms(sides[0]))
         returned = [one for one in found if key.last_seen_ms.get(one, key.added[one]) + TURN_MS < oldest_ms]
         if not due <= set(found) or len(set(found)) < len(found) or returned:
@@ -89,3 +92,73 @@ def problems_of(seed):
 @pytest.mark.parametrize("seed", range(20))
 def test_only_a_deadline_that_nobody_has_replaced_deletes_writes(seed):
     assert list(problems_of(seed)) == []
+
+
+COMMON = "PEXPIRE @ #", "PEXPIRE @ #", "PERSIST @", "DEL @"
+COMMANDS = (
+    ("INCR @", "INCR @", "SET @ 5", "SET @ 7 PX #", "SET @ 9 NX PX #", "APPEND @ 1", *COMMON),
+    (*("RPUSH @ $", "LPOP @") * 3, *COMMON),
+    (*("HSET @ f $", "HDEL @ f") * 2, "HINCRBY @ f 1", "HSETNX @ f 3", *COMMON),
+)
+
+
+def differences_from_the_only_writer(seed):
+    rng, world = Random(seed), started()
+    minority, events = leader_first(world)[seed % 2], {b"k%d" % number: [] for number in range(30)}
+
+    def write(count):
+        for _ in range(count):
+            number = rng.randrange(len(events))
+            texts = [
+                text.replace("#", str(rng.choice((300, 1500, 4000, 600_000)))).replace("$", str(rng.randrange(999)))
+                for text in rng.choices(COMMANDS[number % len(COMMANDS)], k=rng.choice((1, 1, 2, 3)))
+            ]
+            events[b"k%d" % number].append((now_ms(minority) % 100_000, *texts))
+            commands = tuple(tuple(text.replace("@", f"k{number}").encode().split()) for text in texts)
+            send(minority, Transaction(commands) if commands[1:] else commands[0], "DC_ONE", lambda *_: None)
+            world.run(0.03)
+
+    write(50)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    write(200)
+    world.run(rng.choice((0.1, 2, 5)))
+    before = world.contents(world.shards[0])[minority.member]
+    heal()
+    settle(world)
+    yield from differences(world)
+    after = world.contents(world.shards[0])[minority.member]
+    for key, own in events.items():
+        (value, deadline), (merged, merged_deadline) = (one.get(key, (None, None)) for one in (before, after))
+        if (
+            deadline
+            and deadline < now_ms(minority) + 5
+            and (merged is None or abs(deadline - (merged_deadline or 0)) <= 5)
+        ):
+            continue
+        if value != merged or abs((deadline or 0) - (merged_deadline or 0)) > 5:
+            yield f"seed {seed}: {key} was {before.get(key)}, and is {after.get(key)} after {own}"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_key_that_only_the_minority_has_written_ends_as_it_was_there(seed, monkeypatch):
+    if seed % 4 > 1:
+        monkeypatch.setattr(hand_over, "BYTES_IN_FLIGHT", 1)  # so that the merge takes several transactions
+    assert list(differences_from_the_only_writer(seed)) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "ours", "theirs", "merged"),
+    [("RPUSH k old", "RPUSH k new", "LPOP k", [b"new"]), ("SET k old", "SET k new", "PEXPIRE k 700000", b"new")],
+)
+def test_a_renewed_value_does_not_replace_one_that_the_majority_has_created_since(first, ours, theirs, merged):
+    world = started()
+    majority, _, minority = leader_first(world)
+    ask(majority, *first.split()), ask(majority, "PEXPIRE", "k", 3000)
+    heal = partition(world, [minority.member])
+    for machine, text in (minority, "PEXPIRE k 600000"), (majority, ours), (minority, theirs):
+        world.run(2)
+        assert ask(machine, *text.split())
+    heal()
+    settle(world)
+    assert stored(minority, "k") == merged
