@@ -133,6 +133,9 @@ class Executor(Protocol):
 class Conflicts(Protocol):
     """What happened to one key on the leader's side while the other side wrote it too."""
 
+    def note_emptied(self) -> None:
+        """Says that the key has lost its deadline together with its last element."""
+
     def note_fork(self, is_shared: bool) -> None:
         """Says that `note` gets every write since two logs diverged, and whether both had the same value then."""
 

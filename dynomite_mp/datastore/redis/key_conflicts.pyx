@@ -77,6 +77,9 @@ cdef class KeyConflicts:
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
 
+    def note_emptied(self):
+        self.deadline = 0
+
     def note_fork(self, bint is_shared):
         self.has_fork, self.is_unshared = True, not is_shared
 
@@ -100,6 +103,8 @@ cdef class KeyConflicts:
             return
         self.last = timestamp if timestamp > self.last else self.last
         self.note_life(timestamp, write)
+        if kind == RELOAD and self.has_fork and timestamp >= self.deadline_set:     # RENAME replaces the deadline too
+            self.deadline, self.deadline_set, self.expiry_set = 0, timestamp, timestamp
         if kind == OVERWRITE:
             self.overwritten = max(self.overwritten, timestamp)
             self.forget_until(timestamp, write)
@@ -239,6 +244,8 @@ cdef class KeyConflicts:
     cdef list replaced(self, int64_t timestamp, tuple write, int64_t now_ms):
         """An overwrite, and on top of it the concurrent writes that are later."""
         later = later_than(self.writes, timestamp)
+        if self.has_fork and self.expiry_set > timestamp and any([one[KIND] == RELOAD for _, one in later]):
+            return None
         changes = [one for one in later if changes_expiry(one[TIMED_WRITE])]
         deadline = changes[-1][TIMED_WRITE][DEADLINE] if changes else write[DEADLINE]
         first = [write]
@@ -334,7 +341,7 @@ def by_key(tuple write):
 def with_deadline(tuple write, deadline_ms):
     """See datastore.interface.Datastore.with_deadline."""
     kind, database, keys, command, expected, own_ms = write
-    if own_ms <= 0 or deadline_ms == own_ms or kind not in (MODIFY, OVERWRITE, CREATE, EXPECT):
+    if own_ms <= 0 or deadline_ms == own_ms or kind not in (MODIFY, OVERWRITE, CREATE, EXPECT, REPLAY):
         return write
     name, key, *rest = words_in(command)
     if name.lower() == b"set":

@@ -7,12 +7,11 @@ from array import array
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import islice
 from typing import Final
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
     CHECKPOINT,
     COMMAND,
     CREATE,
@@ -41,49 +40,18 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.write_times import wall_time
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, EntryLog, rows_about
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, rows_about
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
-from dynomite_mp.replication.log.renewals import RENEWED, Deadlines, Lifetime, by_side, renewed
+from dynomite_mp.replication.log.renewals import RENEWED, TRANSACTION_MS, Deadlines, Lifetime, by_side, renewed
+from dynomite_mp.replication.log.scans import Scan
 
-PAGES_AT_ONCE: Final = 2
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
 NOTE_BYTES: Final = 300  # in memory, beside its content
 KEY_BYTES: Final = 100
-
-
-@dataclass(slots=True)
-class Scan:
-    """The entries (since, seq] have been read."""
-
-    since: int
-    seq: int
-    is_used: bool = True
-
-    def next_entries(self, log: EntryLog) -> Iterator[Entry]:
-        """Yield a few more entries. They are more than one, so a reader gains on a log that grows by one meanwhile."""
-        self.is_used = True
-        for page in islice(log.pages(self.seq), PAGES_AT_ONCE):
-            yield from page
-            self.seq = page[-1].seq
-        if log.first > log.last:
-            self.seq = log.last
-
-
-@dataclass(slots=True)
-class KeyHistory:
-    conflicts: Conflicts
-    existed: bool
-    """The leader had the key when the logs diverged."""
-    expires: bool = False
-    notes: int = 0
-    loaded_until: int | None = -1
-    """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
-    replaced_us: int = 0
-    merged_replaced_us: int = 0
-    """In a cache: when the leader's side has last replaced the value, and when a merged write has."""
-    deadlines: Deadlines = field(default_factory=Deadlines)
 
 
 class Merge:
@@ -114,8 +82,11 @@ class Merge:
         datastore. That is settled by the first write that finds no key, or by an overwrite."""
         self._overwrites_left, self._room = Counter[bytes](), REPEATED_MOST  # of the current request
         self.set_aside: list[Write] = []
-        """Its overwrites on top of which too many writes would have to be repeated."""
+        """Its overwrites on top of which too many writes would have to be repeated, and its writes that may have
+        expired."""
         self._expired: set[bytes] = set()
+        self._has_lost_history: dict[bytes, bool] = {}  # by key with a lifetime, if the log is not complete
+        self._missing: set[bytes] = set()  # those of the current request that the datastore does not have
         self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
         self._began_after = copy.log.last  # later rows of the table may be of this merge
         self._merged: set[bytes] = set()
@@ -160,19 +131,14 @@ class Merge:
             self._accumulated[key] = name
             self._accumulated_room_bytes -= KEY_BYTES + len(key)
 
-    def _add_note(self, history: KeyHistory, timestamp: int, write: Write, is_merged: bool) -> None:
-        history.conflicts.note(timestamp, write, is_merged)
-        history.deadlines.note(timestamp, write, is_merged, history.conflicts)
-        if not is_merged:  # the rules keep no merged write
-            self._loaded_bytes += NOTE_BYTES + len(write[COMMAND]) + len(write[EXPECTED])
-        if (rules := self._copy.datastore.flush_rules) and rules.replaces(write):
-            if is_merged:
-                history.merged_replaced_us = max(history.merged_replaced_us, timestamp)
-            else:
-                history.replaced_us = max(history.replaced_us, timestamp)
+    def _add_note(self, history: KeyHistory, note: KeyNote) -> None:
+        history.add(note, self._copy.datastore)
+        if not note.is_merged:  # the rules keep no merged write
+            self._loaded_bytes += NOTE_BYTES + len(note.write[COMMAND]) + len(note.write[EXPECTED])
 
     def _read(self, entry: Entry) -> Iterator[Note]:
-        absent = set(entry.absent)
+        absent = dict.fromkeys(entry.absent, NEW_KEY)
+        unread = entry.present | absent
         for origin, number, stamped, reply, writes, source in entry.operations:
             timestamp = wall_time(entry, stamped, source)
             insort(self._requests.setdefault(origin, array("q")), number)
@@ -198,13 +164,13 @@ class Merge:
                         self._merged.add(key)
                     needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
                     expires = not is_merged and max(write[DEADLINE], entry.present.get(key, 0)) > 0
-                    noted = self._as_creation(write) if key in absent and not is_merged else write
-                    note = pack((timestamp, noted, is_merged, needs_value, expires))
+                    found_ms = unread.pop(key, 0)
+                    noted = self._as_creation(write) if found_ms == NEW_KEY and not is_merged else write
+                    note = KeyNote(timestamp, noted, is_merged, needs_value, expires, found_ms * (source <= AT_ONE))
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
-                        history.notes, history.expires = history.notes + 1, history.expires or expires
-                        self._add_note(history, timestamp, noted, is_merged)
+                        self._add_note(history, note)
                     self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))
-                    yield key, NoteKind.WRITE, entry.seq, timestamp, note
+                    yield key, NoteKind.WRITE, entry.seq, timestamp, pack(note)
         for origin, number in entry.origins.items():
             self._highest[origin] = max(number, self._highest.get(origin, 0))
 
@@ -238,21 +204,36 @@ class Merge:
         if any(map(self.is_concurrent, self._expired)) and not self._copy.datastore.evicts:
             self._copy.promise(has_lost_writes=True)  # that value does not have this side's writes
 
+    def check_deadlines(self, keys: Iterable[bytes], lifetimes: Iterable[bytes], now_ms: int) -> Job[None]:
+        """Ask the datastore about the keys of which the log cannot tell whether they have expired."""
+        for key in () if self.is_complete else set(lifetimes).difference(self._has_lost_history):
+            self._has_lost_history[key] = bool(self._dropped_row(key).seq) or self.is_concurrent(key)
+        loaded = (key for key in keys if key in self._loaded)
+        passed = {key for key in loaded if 0 < self._loaded[key].deadlines.deadline_ms < now_ms - TRANSACTION_MS}
+        asked = sorted(passed.union(filter(self._has_lost_history.get, lifetimes)))
+        self._missing = set((yield from self._copy.datastore.missing(asked))) if asked else set()
+        for key in passed - self._missing:  # one entry has emptied it and filled it again
+            self._loaded[key].note_emptied()
+
+    def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
+        """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""
+        if self.is_complete or not lifetime.renews_shared or self._dropped_row(key).replaced_after(self._since):
+            return False
+        return self._has_lost_history.get(key, False) or self.is_concurrent(key)
+
     def _load(self, key: bytes, most: int) -> int:
         """Load some more of a key's notes, and return their number."""
         history = self._loaded.get(key)
         after = history.loaded_until if history else -1
         page = [] if after is None else self._scratch.page(key, after, most)
-        for number, note in page:
-            after = number
-            timestamp, write, is_merged, existed, expires = unpack(note)
+        for number, packed in page:
+            after, note = number, KeyNote(*unpack(packed))
             if history is None:
-                history = self._loaded[key] = KeyHistory(self._new_conflicts(key), existed)
+                history = self._loaded[key] = KeyHistory(self._new_conflicts(key), note.existed)
                 self._loaded_bytes += NOTE_BYTES + KEY_BYTES + len(key)
-            history.expires |= expires
-            self._add_note(history, timestamp, write, is_merged)
+            self._add_note(history, note)
         if history is not None:
-            history.notes, history.loaded_until = history.notes + len(page), after if len(page) == most else None
+            history.loaded_until = after if len(page) == most else None
         return len(page)
 
     def _history_of(self, key: bytes) -> KeyHistory | None:
@@ -350,6 +331,7 @@ class Merge:
                 writes.append(reminder_of(write))
                 wanted += keys
                 continue
+            wanted += keys if lifetime and self.may_have_expired(keys[0], lifetime) else ()
             merged = self._merge_write(when, write, present, lifetime, now_ms) if keys else []
             merged = merged and self._beside_dropped(keys[0], when, merged)
             if merged is None or (merged and write[KIND] != OVERWRITE and keys[0] in self._expired):
@@ -358,6 +340,8 @@ class Merge:
             else:
                 self._room -= len(merged[1:])
                 repeated = self._repeated(replays.pop(keys, ()), operation[TIMESTAMP]) if merged and is_late else []
+                if lifetime:
+                    repeated = [self._copy.datastore.with_deadline(one, lifetime.last_ms) for one in repeated]
                 writes += [*merged[:1], *repeated, *merged[1:]]
                 if merged and write[KIND] == OVERWRITE and keys[0] in self._was_here:
                     self._was_here[keys[0]] = False
@@ -371,6 +355,10 @@ class Merge:
         if lifetime:
             write = self._copy.datastore.with_deadline(write, lifetime.last_ms)
             deadline = self._deadlines_of(key).for_merge(timestamp, write, lifetime, rules, now_ms)
+            if self._has_lost_history.get(key) and key not in self._missing:
+                if deadline is None and write[KIND] != EXPECT and rules.kind(write) != EXPIRY:
+                    self.set_aside.append(write)
+                deadline = deadline and 0
         elif write[KIND] == EXPECT:
             deadline = write[DEADLINE]
         write = write if key in present else self._as_creation(write)
@@ -381,8 +369,10 @@ class Merge:
 
     def _waits_for_value(self, write: Write, lifetime: Lifetime, now_ms: int) -> bool:
         key = write[KEYS][0]
-        if write[KIND] not in (MODIFY, CREATE, EXPECT) or not self.is_complete or self._was_here.get(key):
+        if write[KIND] not in (MODIFY, CREATE, EXPECT) or self._was_here.get(key):
             return False
+        if not self.is_complete:
+            return key in self._missing and self.may_have_expired(key, lifetime)
         return self._deadlines_of(key).needs_value(lifetime, now_ms) and self._notes_of(key) < REPEATED_MOST
 
     def renewed(self, value: Sequence[Write], lifetime: Lifetime, now_ms: int) -> list[Write] | None:

@@ -32,11 +32,11 @@ from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, rows_about
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.overtaking import Later, Overtaking
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrite
+from dynomite_mp.replication.log.scans import Scan
 
 log = logging.getLogger("dynomite_mp.io")
 

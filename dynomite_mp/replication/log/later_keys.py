@@ -18,9 +18,9 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.replication.datacenters.marks import Marks
 from dynomite_mp.replication.datacenters.write_times import AHEAD, timed_operations, wall_time
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change
+from dynomite_mp.replication.log.scans import Scan
 
 ROWS_AT_ONCE: Final = 2000
 

@@ -134,7 +134,9 @@ class Merges:
         else:
             operations, present, *optional = payload
             lifetimes = {key: Lifetime(*one) for own in optional for key, one in own.items()}
-            yield from merge.look_up(key for one in operations for write in one[WRITES] for key in write[KEYS])
+            written = [key for one in operations for write in one[WRITES] for key in write[KEYS]]
+            yield from merge.look_up(written)
+            yield from merge.check_deadlines(written, lifetimes, batch.started_us // 1000)
             yield from merge.look_for_expired(present)
             new = self._ordered(merge, [one for one in operations if not merge.has(one)])
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
@@ -189,11 +191,10 @@ class Merges:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
         for key, timestamp in timestamps.items():
-            value, own = [write for write in values.writes if write[KEYS][0] == key], None
+            value, own, reply = [write for write in values.writes if write[KEYS][0] == key], None, None
             if key in values.lifetimes and value:
-                own = merge.renewed(value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
-                self._env.note_many(len(own or ()))
-            reply = None if own is None else RENEWED
+                own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
+                reply = RENEWED if own and merge.is_complete else None
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
@@ -201,6 +202,16 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
+
+    def _renewed(self, merge: Merge, value: list[Write], lifetime: Lifetime, now_ms: int) -> Job[list[Write] | None]:
+        """See Merge.renewed."""
+        if not merge.may_have_expired(key := value[0][KEYS][0], lifetime):
+            self._env.note_many(merge.cost_of(value))
+            return merge.renewed(value, lifetime, now_ms)
+        if (yield from self._copy.datastore.missing([key])):
+            return value
+        set_aside(value, self._env, are_conflicts=True)
+        return []
 
     def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
         """Keep the values that differ from the leader's. If the leader's side has written one, it may be just stale."""

@@ -8,6 +8,9 @@ sender therefore reads its log once beforehand, and sends each key's Lifetime wi
                                              the leader's writes are merged into that
     otherwise                                its writes are merged with the last deadline
 
+If the leader's log has lost its own writes of the key, it knows only whether the key exists. It then sets aside what
+may or may not have expired: the sender's expired writes, and a renewed value.
+
 Invariant: no deadline that was replaced in time deletes a key.
 """
 
@@ -63,6 +66,13 @@ class Lifetime(NamedTuple):
     """When it got that deadline. 0: with the value."""
     is_gone: bool
     can_be_sent: bool
+
+    @property
+    def renews_shared(self) -> bool:
+        return bool(self.changed_us) and not (self.began_us or self.is_gone)
+
+    def has_expired(self, now_ms: int) -> bool:
+        return self.is_gone and 0 < self.last_ms <= now_ms
 
     def horizon_ms(self, now_ms: int) -> int:
         """Return up to when deadlines count as passed. Only a shared value can replace one that has not expired yet."""
@@ -195,7 +205,7 @@ class Deadlines:
     has_reminders: bool = False
 
     def note(self, timestamp: int, write: Write, is_merged: bool, rules: Conflicts) -> None:
-        kind, deadline_ms = write[KIND], write[DEADLINE]
+        kind, deadline_ms = OVERWRITE if write[KIND] == RELOAD else write[KIND], write[DEADLINE]
         self.has_reminders |= is_merged and kind == CANCELLED and bool(remembered(write)[COMMAND]) and not deadline_ms
         if kind == OVERWRITE:
             self.replaced_us = max(self.replaced_us, timestamp)
@@ -213,15 +223,13 @@ class Deadlines:
     def _expired_us(self, theirs: Lifetime, now_ms: int) -> int:
         """Return when the key has last expired or is about to, or 0."""
         first_ms = 0 if 0 < self.first_change_us < 1000 * theirs.first_ms else theirs.first_ms
-        return 1000 * max(
-            self.expired_ms, *(one * (one <= theirs.horizon_ms(now_ms)) for one in (self.deadline_ms, first_ms))
-        )
+        passed = [one for one in (self.deadline_ms, first_ms) if one <= theirs.horizon_ms(now_ms)]
+        return 1000 * max([self.expired_ms, *passed])
 
     def needs_value(self, theirs: Lifetime, now_ms: int) -> bool:
         """Return whether the sender has renewed a value that has expired here, or that is about to expire."""
-        is_missing = self._expired_us(theirs, now_ms) > theirs.began_us or 0 < theirs.last_ms <= theirs.horizon_ms(
-            now_ms
-        )
+        is_ending = 0 < theirs.last_ms <= theirs.horizon_ms(now_ms)
+        is_missing = is_ending or self._expired_us(theirs, now_ms) > theirs.began_us
         return is_missing and theirs.can_be_sent and bool(theirs.changed_us) and self.overwritten_us <= theirs.began_us
 
     def for_merge(self, timestamp: int, write: Write, theirs: Lifetime, rules: Conflicts, now_ms: int) -> int | None:
@@ -232,7 +240,7 @@ class Deadlines:
         if not theirs.is_gone:
             is_missing = theirs.first_ms and not self.overwritten_us and self._expired_us(theirs, now_ms)
             return theirs.first_ms if is_missing else theirs.last_ms
-        if write[KIND] in (OVERWRITE, RELOAD) or not 0 < theirs.last_ms <= now_ms:
+        if write[KIND] in (OVERWRITE, RELOAD) or not theirs.has_expired(now_ms):
             return 0
         if rules.kind(write) == EXPIRY:
             return 0 if timestamp >= theirs.changed_us else None

@@ -19,8 +19,8 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
-from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.scans import Scan
 
 REPLY_BYTES_KEPT: Final = 1 << 20
 

@@ -14,10 +14,10 @@ from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
-from dynomite_mp.replication.log.history import Scan
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.overtaking import Overtaking
 from dynomite_mp.replication.log.overwrites import Acknowledgement, packed_uncertainty
+from dynomite_mp.replication.log.scans import Scan
 from tests.sim.log.datacenters import remote_differences, settle_all
 from tests.sim.log.runs import FAULTS, Asker, ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import delay_overwrites, leader_first, replica_of, slow_down, stored

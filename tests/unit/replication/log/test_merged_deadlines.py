@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from dynomite_mp.replication.log import hand_over
+from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Transaction
 from tests.sim.log.runs import ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, stored
@@ -162,3 +163,21 @@ def test_a_renewed_value_does_not_replace_one_that_the_majority_has_created_sinc
     heal()
     settle(world)
     assert stored(minority, "k") == merged
+
+
+def test_a_trimmed_log_of_the_majority_costs_no_renewed_write():
+    world = started(limits=Limits(log_bytes=6000, recent_bytes=500))
+    majority, _, minority = leader_first(world)
+    ask(majority, "SET", "theirs", 100), ask(majority, "SET", "ours", 100, "PX", 4000)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    ask(majority, "PEXPIRE", "theirs", 1000), ask(majority, "PERSIST", "ours")
+    assert ask(minority, "INCR", "theirs") == ask(minority, "INCR", "ours") == 101
+    ask(minority, "PEXPIRE", "theirs", 600_000)
+    for _ in range(200):
+        ask(majority, "INCR", "other")
+    world.run(3)
+    heal()
+    settle(world)
+    assert stored(minority, "theirs") == b"101"
+    assert world.counts["set aside", b"*2\r\n$4\r\nINCR\r\n$4\r\nours\r\n"] == 1

@@ -46,6 +46,11 @@ CASES = {
     "a renewal brings back a key that has expired on the other side": (
         "HSET k f 1, PEXPIRE k 2800", "A PEXPIRE k 600000", {b"f": b"1"},
     ),
+    "an emptied key has lost its deadline": (
+        "", "A RPUSH k x, A PEXPIRE k 900, A LPOP k, A LPUSH k a, B RPUSH k a", [b"a", b"a"],
+    ),
+    "RENAME replaces an earlier deadline": ("SET k 0, SET o 1", "A PEXPIRE k 500, B RENAME o k", b"1"),
+    "RENAME replaces an earlier value that has expired": ("SET o 1", "A SET k 0 PX 500, B RENAME o k", b"1"),
     "a late write does not bring back a key that has expired": ("SET k 1 PX 2800", "A INCR k", None),
 }  # fmt: skip
 

@@ -1,0 +1,53 @@
+"""What a merge (history.py) keeps in memory about one key."""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from dynomite_mp.datastore.interface import Conflicts, Datastore
+from dynomite_mp.protocol.log.entries import NEW_KEY, NO_DEADLINE, Write
+from dynomite_mp.replication.log.renewals import TRANSACTION_MS, Deadlines
+
+
+class KeyNote(NamedTuple):
+    """A write of the key in the leader's log."""
+
+    timestamp: int
+    write: Write
+    is_merged: bool
+    existed: bool
+    expires: bool
+    found_ms: int
+    """The deadline that a client's first write in an entry has found, NO_DEADLINE or NEW_KEY. Otherwise 0."""
+
+
+@dataclass(slots=True)
+class KeyHistory:
+    conflicts: Conflicts
+    existed: bool
+    """The leader had the key when the logs diverged."""
+    expires: bool = False
+    notes: int = 0
+    loaded_until: int | None = -1
+    """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
+    replaced_us: int = 0
+    merged_replaced_us: int = 0
+    """In a cache: when the leader's side has last replaced the value, and when a merged write has."""
+    deadlines: Deadlines = field(default_factory=Deadlines)
+
+    def add(self, note: KeyNote, datastore: Datastore) -> None:
+        timestamp, write, is_merged, _, expires, found_ms = note
+        self.notes, self.expires = self.notes + 1, self.expires or expires
+        is_early = found_ms == NEW_KEY and timestamp < 1000 * (self.deadlines.deadline_ms - TRANSACTION_MS)
+        if self.deadlines.deadline_ms and (is_early or found_ms == NO_DEADLINE):
+            self.note_emptied()
+        self.conflicts.note(timestamp, write, is_merged)
+        if (rules := datastore.flush_rules) is None:
+            self.deadlines.note(timestamp, write, is_merged, self.conflicts)
+        elif is_merged and rules.replaces(write):
+            self.merged_replaced_us = max(self.merged_replaced_us, timestamp)
+        elif rules.replaces(write):
+            self.replaced_us = max(self.replaced_us, timestamp)
+
+    def note_emptied(self) -> None:
+        self.deadlines.deadline_ms = 0
+        self.conflicts.note_emptied()
