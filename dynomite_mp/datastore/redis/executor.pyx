@@ -19,7 +19,7 @@ from libc.string cimport memcmp, strncasecmp
 
 from dynomite_mp.datastore.redis.calls cimport Calls
 from dynomite_mp.datastore.redis.expectations cimport EntryKeys
-from dynomite_mp.datastore.redis.per_write cimport KIND_OVERWRITE, name_in, with_attempt
+from dynomite_mp.datastore.redis.per_write cimport KIND_MODIFY, KIND_OVERWRITE, name_in, with_attempt
 from dynomite_mp.datastore.redis.plans cimport NO_STEPS, Plan, Script, new_plan, plans_for, wrap_scripts
 from dynomite_mp.datastore.redis.steps cimport Steps, about_each, as_steps, steps_of
 from dynomite_mp.datastore.work cimport Work
@@ -30,7 +30,7 @@ from dynomite_mp.protocol.log.slices cimport (
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, DATABASE, DEADLINE, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
@@ -181,6 +181,8 @@ cdef class RedisExecutor:
             checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
             [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
             self.effects.note_increments(hash_writes)
+        if shrunk := shrunk_with_deadlines(plans, entry):
+            yield from self._note_emptied(shrunk, clock_ms)
         if self.effects.mislogged:
             yield from self._store_again(plans, record, clock_ms())
         if self.watched:
@@ -212,6 +214,14 @@ cdef class RedisExecutor:
         for key in keys[:UNLOGGED_READS_MOST - len(self.unlogged_reads)]:
             self.unlogged_reads[key] = None
         return 0
+
+    def _note_emptied(self, dict shrunk, clock_ms):
+        """A merge could not tell otherwise whether these keys have expired later."""
+        cdef Plan plan
+        replies = yield from self.connection.one_by_one(about_each(b"EXISTS", list(shrunk)), 2)
+        for (key, (plan, database, deadline)), reply in zip(shrunk.items(), replies):
+            if reply == b":0\r\n" and deadline > clock_ms():
+                plan.writes.extend([(CANCELLED, database, (key,), b"", EMPTIED, 0)])
 
     def _check_watches(self, list plans):
         cdef Plan plan
@@ -516,6 +526,42 @@ cdef list hash_writes_of(list plans, field_deadlines):
                 if wants_all:
                     found.append(tuple_of(&write))
     return found
+
+
+cdef dict shrunk_with_deadlines(list plans, EntryKeys entry):
+    """Return the keys with deadlines whose last write removes elements: its plan, the database and the deadline."""
+    cdef dict found = {}
+    cdef Keys dated = Keys.__new__(Keys)
+    cdef Plan plan
+    cdef WriteView write
+    cdef Py_ssize_t at, place
+    for plan in plans:
+        at = 0
+        while plan.given is None and next_write(plan.writes, &at, &write):
+            if write.key_count != 1 or write.kind != KIND_MODIFY:
+                continue
+            if write.deadline > 0:
+                place = dated.put(write.keys[0], 0, False)
+                dated.slices[place].number = write.deadline
+            if not removes_elements(name_in(write.command)):
+                if found:
+                    found.pop(bytes_of(&write.keys[0]), None)
+                continue
+            place = dated.find(write.keys[0].p, write.keys[0].n)
+            if place >= 0:
+                found[bytes_of(&write.keys[0])] = plan, write.database, dated.slices[place].number
+                continue
+            place = entry.before.find(write.keys[0].p, write.keys[0].n)
+            if place >= 0 and entry.before.slices[place].number > 0:
+                left_ms = <object>entry.before.slices[place].number
+                found[bytes_of(&write.keys[0])] = plan, write.database, entry.started_ms + left_ms
+    return found
+
+
+cdef inline bint removes_elements(Slice name) noexcept:
+    """Of the name of an effect. A stream stays when it is empty."""
+    return name.n > 3 and (strncasecmp(name.p + 1, "pop", 3) == 0 or strncasecmp(name.p + 1, "rem", 3) == 0
+                           or is_named(name, b"hdel") or is_named(name, b"ltrim"))
 
 
 cdef inline bint is_named(Slice name, bytes wanted) noexcept:

@@ -151,3 +151,7 @@ def remembered(write: Write) -> Write:
         return write
     kind, command, reply, deadline = unpack(write[EXPECTED].removeprefix(REMINDER))
     return kind, write[DATABASE], write[KEYS], command, reply, deadline
+
+
+EMPTIED: Final = reminder_of((EXPECT, 0, (), b"", b"emptied", 0))[EXPECTED]
+"""The content of a CANCELLED write: the key has lost its last element, so its deadline will never apply."""

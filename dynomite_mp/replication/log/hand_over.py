@@ -132,7 +132,7 @@ class HandOver:
         self._changed_from: bytes | None = None  # where the table of changed keys goes on
         self._cursor = 0 if ballot.has_prior_keys else None
         self._sets_aside = env.peers.is_current(leader) and not copy.datastore.flush_rules
-        self._lifetimes = SentLifetimes(copy.datastore, env.commands)
+        self._lifetimes = SentLifetimes(copy.datastore)
         self._unread = copy.log.peeked_pages(after) if self._sets_aside and not self._is_following else None
         self._doubtful_cursor: int | None = None
         self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have
@@ -305,6 +305,7 @@ class HandOver:
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
+                operations = [self._lifetimes.without_replaced(one, entry.seq) for one in operations]
                 lifetimes = self._lifetimes.of(written, entry.seq)
                 payload = self._source, operations, entry.present, *([lifetimes] if lifetimes else ())
                 size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[WRITES])

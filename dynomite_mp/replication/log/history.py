@@ -166,7 +166,8 @@ class Merge:
                     expires = not is_merged and max(write[DEADLINE], entry.present.get(key, 0)) > 0
                     found_ms = unread.pop(key, 0)
                     noted = self._as_creation(write) if found_ms == NEW_KEY and not is_merged else write
-                    note = KeyNote(timestamp, noted, is_merged, needs_value, expires, found_ms * (source <= AT_ONE))
+                    persists = found_ms == NO_DEADLINE and source <= AT_ONE
+                    note = KeyNote(timestamp, noted, is_merged, needs_value, expires, persists)
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
                         self._add_note(history, note)
                     self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))

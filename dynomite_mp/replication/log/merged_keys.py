@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts, Datastore
-from dynomite_mp.protocol.log.entries import NEW_KEY, NO_DEADLINE, Write
-from dynomite_mp.replication.log.renewals import TRANSACTION_MS, Deadlines
+from dynomite_mp.protocol.log.entries import EMPTIED, EXPECTED, Write
+from dynomite_mp.replication.log.renewals import Deadlines
 
 
 class KeyNote(NamedTuple):
@@ -16,8 +16,8 @@ class KeyNote(NamedTuple):
     is_merged: bool
     existed: bool
     expires: bool
-    found_ms: int
-    """The deadline that a client's first write in an entry has found, NO_DEADLINE or NEW_KEY. Otherwise 0."""
+    persists: bool
+    """It is a client's first write in an entry, and has found the key without a deadline."""
 
 
 @dataclass(slots=True)
@@ -35,10 +35,9 @@ class KeyHistory:
     deadlines: Deadlines = field(default_factory=Deadlines)
 
     def add(self, note: KeyNote, datastore: Datastore) -> None:
-        timestamp, write, is_merged, _, expires, found_ms = note
+        timestamp, write, is_merged, _, expires, persists = note
         self.notes, self.expires = self.notes + 1, self.expires or expires
-        is_early = found_ms == NEW_KEY and timestamp < 1000 * (self.deadlines.deadline_ms - TRANSACTION_MS)
-        if self.deadlines.deadline_ms and (is_early or found_ms == NO_DEADLINE):
+        if self.deadlines.deadline_ms and (persists or write[EXPECTED] == EMPTIED):
             self.note_emptied()
         self.conflicts.note(timestamp, write, is_merged)
         if (rules := datastore.flush_rules) is None:

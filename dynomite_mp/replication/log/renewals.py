@@ -21,13 +21,16 @@ from dataclasses import dataclass
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import WHEN, Commands, Conflicts, Datastore, Job, TimedWrite
+from dynomite_mp.datastore.interface import WHEN, Conflicts, Datastore, Job, TimedWrite
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
     CREATE,
+    DATABASE,
     DEADLINE,
+    EMPTIED,
     EXPECT,
+    EXPECTED,
     KEYS,
     KIND,
     MODIFY,
@@ -36,6 +39,8 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     RELOAD,
     REPLAY,
+    SOURCE,
+    WRITES,
     Entry,
     Operation,
     Write,
@@ -88,10 +93,9 @@ class _Value:
     changed_us: int = 0
     is_gone: bool = False
     written_us: int = 0
-    may_be_empty: bool = False
 
     def persist(self) -> None:
-        """A key also loses its deadline if it is emptied and filled again. That counts as a renewal."""
+        """A key also loses its deadline if it is emptied. That counts as a renewal."""
         if self.last_ms:
             self.last_ms, self.changed_us = 0, self.written_us
 
@@ -99,12 +103,12 @@ class _Value:
 class SentLifetimes:
     """The sender's side. Of several values of a key in one entry only the last counts, because it replaces the rest."""
 
-    def __init__(self, datastore: Datastore, commands: Commands) -> None:
-        self._may_empty = commands.may_empty
+    def __init__(self, datastore: Datastore) -> None:
         self._datastore, self._kind = datastore, datastore.conflicts().kind
         self._values: dict[bytes, list[_Value]] = {}  # oldest first
         self._unchecked: set[bytes] = set()  # the keys whose last values have had a deadline
         self._uncommitted: set[bytes] = set()
+        self._replaced_at: dict[bytes, int] = {}  # the last entry with a write that has no merge rule, like RENAME
         self._withholds_all = False
 
     def note(self, entry: Entry, early: Iterable[Operation], uncommitted: Iterable[bytes]) -> None:
@@ -126,7 +130,7 @@ class SentLifetimes:
             self._values[key] = [_Value(seq, timestamp if found_ms is None else 0, first_ms, first_ms)]
             return
         value = self._values[key][-1]
-        if found_ms is None and 0 < 1000 * value.last_ms <= timestamp + (0 if value.may_be_empty else SKEW_US):
+        if found_ms is None and 0 < 1000 * value.last_ms <= timestamp + SKEW_US:
             value.last_ms = min(value.last_ms, timestamp // 1000)
             self._begin(key, seq, timestamp)
         elif found_ms is None or found_ms == NO_DEADLINE:
@@ -144,13 +148,14 @@ class SentLifetimes:
         self._unchecked.discard(key)
 
     def _note_write(self, key: bytes, seq: int, timestamp: int, write: Write) -> None:
-        if write[KIND] == RELOAD and self._values[key][-1].last_ms > timestamp // 1000:
+        if write[KIND] == RELOAD:
+            self._replaced_at[key] = seq
+        if write[EXPECTED] == EMPTIED or (write[KIND] == RELOAD and self._values[key][-1].last_ms > timestamp // 1000):
             self._values[key][-1].persist()
         if write[KIND] in (OVERWRITE, RELOAD):
             self._begin(key, seq, timestamp)
         value = self._values[key][-1]
-        if write[KIND] != EXPECT:
-            value.written_us, value.may_be_empty = timestamp, value.last_ms > 0 and self._may_empty(write[COMMAND])
+        value.written_us = timestamp
         if write[KIND] in (MODIFY, REPLAY) and self._kind(write) == EXPIRY:
             value.last_ms, value.changed_us = max(write[DEADLINE], 0), timestamp
         elif write[KIND] in (OVERWRITE, CREATE) and write[DEADLINE] > 0:
@@ -173,6 +178,17 @@ class SentLifetimes:
     def withhold_values(self) -> None:
         """Take note that the log or the datastore is incomplete."""
         self._withholds_all = True
+
+    def without_replaced(self, operation: Operation, seq: int) -> Operation:
+        """Let the whole value stand for the writes that a RENAME or the like has taken away or replaced since. They
+        would otherwise stay in the leader's value if that wins."""
+        keys = {key for one in operation[WRITES] for key in one[KEYS] if self._replaced_at.get(key, 0) >= seq}
+        if self._withholds_all or not (keys := keys - self._uncommitted):
+            return operation
+        writes: list[Write] = []
+        for part in (part for whole in operation[WRITES] for part in self._datastore.by_key(whole)):
+            writes.append(part if keys.isdisjoint(part[KEYS]) else (RELOAD, part[DATABASE], part[KEYS], b"", b"", 0))
+        return *operation[:WRITES], writes, operation[SOURCE]
 
     def of(self, keys: Iterable[bytes], seq: int) -> dict[bytes, Lifetime]:
         """Return the lifetimes in that entry of the keys that have had a deadline."""

@@ -51,6 +51,10 @@ CASES = {
     ),
     "RENAME replaces an earlier deadline": ("SET k 0, SET o 1", "A PEXPIRE k 500, B RENAME o k", b"1"),
     "RENAME replaces an earlier value that has expired": ("SET o 1", "A SET k 0 PX 500, B RENAME o k", b"1"),
+    "a key that stays empty has lost its deadline": ("", "A RPUSH k x, A PEXPIRE k 900, A LPOP k, B RPUSH k b", [b"b"]),
+    "a pop that leaves an element keeps the deadline": ("RPUSH k x y", "A PEXPIRE k 900, A LPOP k, B RPUSH k b", None),
+    "RENAME takes its side's increments along": ("", "A INCRBY k 100, A RENAME k o, B INCR k", b"1"),
+    "RENAME replaces its side's pushes": ("RPUSH o n", "A RPUSH k a, A RENAME o k, B RPUSH k b", [b"b"]),
     "a late write does not bring back a key that has expired": ("SET k 1 PX 2800", "A INCR k", None),
 }  # fmt: skip
 
