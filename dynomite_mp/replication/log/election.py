@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Role, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
@@ -138,6 +138,12 @@ def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> b
         and covered > len(shard.members) - shard.majority
         and all(one.commit <= own.position for one in voters.values())  # it may be an older copy of a whole node
     )
+
+
+def highest_commit(shard: Shard, voters: Mapping[str, Status]) -> Position:
+    """Return the last entry that may have got a quorum's reply. After a restart, `commit` is behind the last entry."""
+    held = sorted((one.acknowledged or START for one in voters.values()), reverse=True)
+    return max(held[shard.majority - 1 :] + [one.commit for one in voters.values()])
 
 
 def best(voters: Mapping[str, Status]) -> list[str]:

@@ -305,7 +305,7 @@ class HandOver:
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
                     continue
-                operations = [self._lifetimes.without_replaced(one, entry.seq) for one in operations]
+                operations = self._lifetimes.without_replaced(operations, entry.seq)
                 lifetimes = self._lifetimes.of(written, entry.seq)
                 payload = self._source, operations, entry.present, *([lifetimes] if lifetimes else ())
                 size = sum(WRITE_BYTES + len(write[COMMAND]) for one in operations for write in one[WRITES])

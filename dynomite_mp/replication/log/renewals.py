@@ -108,7 +108,7 @@ class SentLifetimes:
         self._values: dict[bytes, list[_Value]] = {}  # oldest first
         self._unchecked: set[bytes] = set()  # the keys whose last values have had a deadline
         self._uncommitted: set[bytes] = set()
-        self._replaced_at: dict[bytes, int] = {}  # the last entry with a write that has no merge rule, like RENAME
+        self._replaced_at: dict[bytes, int] = {}  # the last entry in which `_replaced_by` has named the key
         self._withholds_all = False
 
     def note(self, entry: Entry, early: Iterable[Operation], uncommitted: Iterable[bytes]) -> None:
@@ -116,6 +116,7 @@ class SentLifetimes:
         self._uncommitted.update(uncommitted)
         seen, absent = set[bytes](), set(entry.absent)
         for _, _, timestamp, _, writes, _ in early:
+            self._replaced_at.update((key, entry.seq) for whole in writes for key in self._replaced_by(whole))
             for write in (part for whole in writes for part in self._datastore.by_key(whole) if part[KEYS]):
                 key = write[KEYS][0]
                 if key not in seen:
@@ -148,8 +149,6 @@ class SentLifetimes:
         self._unchecked.discard(key)
 
     def _note_write(self, key: bytes, seq: int, timestamp: int, write: Write) -> None:
-        if write[KIND] == RELOAD:
-            self._replaced_at[key] = seq
         if write[EXPECTED] == EMPTIED or (write[KIND] == RELOAD and self._values[key][-1].last_ms > timestamp // 1000):
             self._values[key][-1].persist()
         if write[KIND] in (OVERWRITE, RELOAD):
@@ -179,16 +178,29 @@ class SentLifetimes:
         """Take note that the log or the datastore is incomplete."""
         self._withholds_all = True
 
-    def without_replaced(self, operation: Operation, seq: int) -> Operation:
-        """Let the whole value stand for the writes that a RENAME or the like has taken away or replaced since. They
-        would otherwise stay in the leader's value if that wins."""
-        keys = {key for one in operation[WRITES] for key in one[KEYS] if self._replaced_at.get(key, 0) >= seq}
-        if self._withholds_all or not (keys := keys - self._uncommitted):
-            return operation
-        writes: list[Write] = []
-        for part in (part for whole in operation[WRITES] for part in self._datastore.by_key(whole)):
-            writes.append(part if keys.isdisjoint(part[KEYS]) else (RELOAD, part[DATABASE], part[KEYS], b"", b"", 0))
-        return *operation[:WRITES], writes, operation[SOURCE]
+    def _replaced_by(self, write: Write) -> list[bytes]:
+        """Return the keys whose values a write of several keys takes away or replaces, as RENAME does."""
+        keys = write[KEYS]
+        if len(keys) < 2 or keys[0] in keys[1:] or self._datastore.updates_in_place(write):
+            return []
+        return [part[KEYS][0] for part in self._datastore.by_key(write) if part[KIND] == RELOAD]
+
+    def without_replaced(self, operations: list[Operation], seq: int) -> list[Operation]:
+        """Let the whole value stand for an entry's writes that have been replaced in that way since. They would
+        otherwise stay in the leader's value if that wins."""
+        if self._withholds_all or not self._replaced_at:
+            return operations
+        found, replaced = list[Operation](), set[bytes]()
+        for operation in reversed(operations):
+            writes: list[Write] = []
+            for whole in reversed(operation[WRITES]):
+                gone = {key for key in whole[KEYS] if key in replaced or self._replaced_at.get(key, 0) > seq}
+                gone -= self._uncommitted
+                for one in self._datastore.by_key(whole) if gone else [whole]:
+                    writes.append(one if gone.isdisjoint(one[KEYS]) else (RELOAD, *one[DATABASE:COMMAND], b"", b"", 0))
+                replaced.update(self._replaced_by(whole))
+            found.append((*operation[:WRITES], writes[::-1], operation[SOURCE]))
+        return found[::-1]
 
     def of(self, keys: Iterable[bytes], seq: int) -> dict[bytes, Lifetime]:
         """Return the lifetimes in that entry of the keys that have had a deadline."""

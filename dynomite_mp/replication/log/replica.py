@@ -49,6 +49,7 @@ from dynomite_mp.replication.log.election import (
     decisions_in,
     fencing_epoch,
     has_only_whole_log,
+    highest_commit,
     is_new,
     may_join,
     may_repeat_epoch,
@@ -820,7 +821,7 @@ class Replica(Jobs):
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
-                commit = max(status.commit for status in (own, *votes.values()))
+                commit = highest_commit(self.shard, {**votes, me: own})
                 is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
                 is_behind |= own.remains == Remains.PART
                 if is_behind and not self._env.limits.is_cache:

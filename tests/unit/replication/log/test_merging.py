@@ -86,6 +86,24 @@ def test_both_sides_end_with_the_merged_value(name, place, isolated):
     assert stored(minority, "k") == merged
 
 
+@pytest.mark.parametrize(
+    ("texts", "merged"),
+    [("SADD k a, RENAME k o, SADD k c", {b"b", b"c"}), ("SADD k a, SUNIONSTORE k k o", {b"a", b"b"})],
+)
+def test_only_the_writes_that_a_transaction_has_replaced_are_left_out(texts, merged):
+    world = started()
+    majority, _, minority = leader_first(world)
+    heal = partition(world, [minority.member])
+    world.run(2)
+    commands = tuple(tuple(text.encode().split()) for text in texts.split(", "))
+    send(minority, Transaction(commands), "DC_ONE", lambda *_: None)
+    world.run(1)
+    run(majority, "SADD k b")
+    heal()
+    settle(world)
+    assert stored(minority, "k") == merged
+
+
 UNION = (b"SUNIONSTORE", b"k", b"brief", b"source")
 EXPIRING = (b"SCARD", b"source"), (b"SADD", b"brief", b"x"), (b"PEXPIRE", b"brief", b"50"), UNION
 LOGGED_AS_VALUES = {"slow": (UNION, 2_700_000), "a deadline passes": (Transaction(EXPIRING), 200_000)}
