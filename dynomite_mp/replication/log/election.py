@@ -142,8 +142,9 @@ def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> b
 
 def highest_commit(shard: Shard, voters: Mapping[str, Status]) -> Position:
     """Return the last entry that may have got a quorum's reply. After a restart, `commit` is behind the last entry."""
-    held = sorted((one.acknowledged or START for one in voters.values()), reverse=True)
-    return max(held[shard.majority - 1 :] + [one.commit for one in voters.values()])
+    held = sorted(one.acknowledged for one in voters.values() if one.acknowledged is not None)
+    # A replica that is absent or has forgotten may have acknowledged any of these.
+    return max(held[: len(shard.members) - shard.majority + 1] + [one.commit for one in voters.values()])
 
 
 def best(voters: Mapping[str, Status]) -> list[str]:

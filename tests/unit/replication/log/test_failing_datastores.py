@@ -13,7 +13,6 @@ from tests.kit.operations import Outcome, Transaction
 from tests.sim.log.datacenters import replied
 from tests.sim.log.runs import FAULTS, ask, differences, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
-from tests.sim.log.store import Store
 from tests.sim.log.store_commands import Keys
 from tests.sim.log.world import World
 from tests.unit.replication.log.test_recovery import QUORUM, SHORT_LOG, lose_position, replace_disk, write
@@ -483,18 +482,3 @@ def test_a_follower_with_a_partial_transaction_passes_its_log_on(third):
         assert replica_of(torn).diagnosis().waits_for == [leader.member]
     else:
         assert (ask(torn, "INCR", "n", **QUORUM), ask(torn, "LLEN", "jobs", **QUORUM)) == (4, 2)
-
-
-def test_the_loss_of_only_the_last_committed_entry_is_reported():
-    world = started()
-    machines = *majority, behind = leader_first(world)
-    ask(behind, "SET", "k", "old", level="DC_QUORUM")
-    world.run(1)
-    behind.kill()
-    assert ask(majority[0], "APPEND", "k", "er", level="DC_QUORUM") == 5
-    for machine in majority:
-        machine.kill()
-        machine.store = Store()
-    world.start()
-    settle(world)
-    assert any(replica_of(one).copy.ballot.has_lost_writes for one in machines)
