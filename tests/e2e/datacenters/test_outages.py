@@ -37,8 +37,12 @@ def wait_held(nodes, prefix, expected):
 
 def overflow(node):
     (first,) = damage.log_files(node, "entries-*")[-1:]
-    write(node, *[f"SET filler:{node.host} {'x' * 100_000}"] * 50)
-    wait_for(lambda: not first.exists(), PATIENCE_S, "the log to overflow")
+
+    def has_dropped():  # a full segment stays until another entry begins the next one
+        write(node, *[f"SET filler:{node.host} {'x' * 100_000}"] * 10)
+        return not first.exists()
+
+    wait_for(has_dropped, PATIENCE_S, "the log to overflow", poll_s=0.2)
 
 
 def test_a_replaced_machine_is_filled_from_one_of_two_other_datacenters(cluster):
