@@ -210,6 +210,8 @@ class Status(NamedTuple):
     """Of a leader: the last terms of its log with their first entries, its own included."""
     may_predate_shard: bool = False
     """Its keys have no position, and may be from any time before the topology change that has made the shard."""
+    logged: Position = START
+    """Of a replica without a position: the last entry of its log that an elected leader has made."""
 
     @property
     def role(self) -> Role:
@@ -459,13 +461,27 @@ class RemoteValues(NamedTuple):
     """Each key with its whole value and its packed marks."""
 
 
+class FetchEntries(NamedTuple):
+    """Asks a replica that has lost its datastore for the entries behind the sender's last one."""
+
+    after: Position
+    base: int
+    """That of the sender's ballot."""
+
+
+class Entries(NamedTuple):
+    after: Position
+    entries: Sequence[bytes]
+    """Empty: this log does not continue the other one."""
+
+
 Message = (
     Heartbeat | Relay | VoteRequest | Vote | Follow | LogInfo | Append | Ack | Fetch | Values | Requests | Replies
-    | Touch | Part | Receipt | Inquiry | Held | Decide | Busy | RemoteFetch | RemoteValues
+    | Touch | Part | Receipt | Inquiry | Held | Decide | Busy | RemoteFetch | RemoteValues | FetchEntries | Entries
 )  # fmt: skip
 MESSAGES: Final[tuple[Any, ...]] = (
     Heartbeat, Relay, VoteRequest, Vote, Follow, LogInfo, Append, Ack, Fetch, Values, Requests, Replies, Touch,
-    Part, Receipt, Inquiry, Held, Decide, Busy, RemoteFetch, RemoteValues,
+    Part, Receipt, Inquiry, Held, Decide, Busy, RemoteFetch, RemoteValues, FetchEntries, Entries,
 )  # fmt: skip
 compile_constructors(*MESSAGES, Status)
 

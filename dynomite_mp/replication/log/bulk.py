@@ -21,12 +21,24 @@ from itertools import islice
 from typing import Final
 
 from dynomite_mp.protocol.log.framing import frame_of, pieces_of
-from dynomite_mp.protocol.log.messages import Append, Held, Inquiry, Message, Part, Receipt, Replies, Requests, Values
+from dynomite_mp.protocol.log.messages import (
+    Append,
+    Entries,
+    Held,
+    Inquiry,
+    Message,
+    Part,
+    Receipt,
+    Replies,
+    Requests,
+    Values,
+)
 from dynomite_mp.replication.log.ports import Limits
 
 ENTRIES, REQUESTS, REPLIES, VALUES, LARGE_REPLIES = range(5)
 CHANNELS: Final = {
     Append: ENTRIES, Requests: REQUESTS, Inquiry: REQUESTS, Replies: REPLIES, Held: REPLIES, Values: VALUES,
+    Entries: VALUES,
 }  # fmt: skip
 WINDOW: Final = 8
 KEPT_TIMEOUTS: Final = 4

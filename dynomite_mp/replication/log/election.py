@@ -127,6 +127,22 @@ def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) 
     return own.can_lead and own.contents == Contents.MIXED and is_needed and covers_commits(shard, own, voters)
 
 
+def useful_logs(shard: Shard, candidate: str, voters: Mapping[str, Status], decision: Decision) -> dict[str, Status]:
+    """Return the replicas whose logs the candidate should apply before it stands; see missing_entries.py.
+
+    While a replica is awaited, only a log with every committed entry is useful. Any other may be of a deposed leader.
+    """
+    logs = {one: status for one, status in voters.items() if status.logged > START and one != candidate}
+    if not logs or candidate not in voters or any(_has_all(shard, one, voters) for one in voters.values()):
+        return {}
+    if verdict(shard, candidate, voters, decision):
+        return logs
+    own = voters[candidate]
+    if not own.can_lead or decision.leader or candidate not in best(voters) or newer(own, voters):
+        return {}
+    return {one: it for one, it in logs.items() if covers_commits(shard, own._replace(position=it.logged), voters)}
+
+
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
     return own.contents <= Contents.AHEAD and covers_commits(shard, own, voters)
 

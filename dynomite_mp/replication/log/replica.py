@@ -54,6 +54,7 @@ from dynomite_mp.replication.log.election import (
     may_join,
     may_repeat_epoch,
     preference,
+    useful_logs,
     verdict,
 )
 from dynomite_mp.replication.log.election_timeout import Campaign, ElectionClock, TimedDisk
@@ -63,6 +64,7 @@ from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.jobs import Jobs
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.missing_entries import MissingEntries
 from dynomite_mp.replication.log.shards import Shard, has_generation
 
 log = logging.getLogger("dynomite_mp.io")
@@ -89,6 +91,7 @@ class Replica(Jobs):
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
         self._copier = Copier(env, shard, self.copy, self.source)
+        self._missing = MissingEntries(env, self.copy)
         self.is_leaving = False
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
@@ -132,6 +135,7 @@ class Replica(Jobs):
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
+            logged=copy.log.position_at(copy.log.last) if self._is_open and not copy.has_position else START,
         )  # fmt: skip
         if self._awaits_former_datastore:
             return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
@@ -234,6 +238,8 @@ class Replica(Jobs):
             return AWAITS_EXPIRING_KEYS % ", ".join(awaits)
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
+        if self._missing.source and self.role is None:
+            return f"it is applying the log of {self._missing.source}, which has lost its datastore; wait"
         others = (one for one in self._env.peers.routes if one in self.shard.members and self._is_other_log(one))
         if not self._leader and (other := next(others, "")):
             return HAS_OTHER_LOG % other
@@ -401,6 +407,10 @@ class Replica(Jobs):
                 self.source.on_fetch(sender, message)
         elif kind is messages.Values:
             self._copier.on_values(sender, message)
+        elif kind is messages.FetchEntries:
+            self._missing.on_fetch(sender, message)
+        elif kind is messages.Entries:
+            self._on_entries(sender, message)
         elif message.epoch != self.copy.ballot.epoch:
             return
         elif kind is Vote:
@@ -411,6 +421,15 @@ class Replica(Jobs):
             role.on_follow(sender, message.number)
         elif kind is messages.LogInfo and isinstance(role, Follower) and role.leader == sender:
             role.on_log_info(message)
+
+    def _on_entries(self, sender: str, message: messages.Entries) -> None:
+        def apply() -> Job[None]:
+            if not self.is_frozen and self._missing.accepts(sender, message):
+                self._set_role(None)  # an isolated leader has no entry of its own yet, since the logs match
+                self._copier.stop()
+                yield from self._missing.apply(message)
+
+        self._tasks.append(apply())
 
     def _on_vote_request(self, sender: str, request: VoteRequest) -> None:
         ballot, own = self.copy.ballot, self.status()
@@ -737,6 +756,10 @@ class Replica(Jobs):
     def _seek_leader(self, statuses: dict[str, Status]) -> None:
         me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
         voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
+        logs = useful_logs(self.shard, me, voters, self.copy.ballot.decision)
+        if self._missing.fetch(logs, is_busy=self.role is None and self._job is not None):
+            self._campaign = self._may_stand_ms = None
+            return
         able = [member for member in voters if self._verdict(member, voters)]
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
@@ -876,6 +899,7 @@ class Replica(Jobs):
         if leader != self._leader:
             self._leader, self._leaderless_ms, self._env.has_update = leader, self._env.now_ms, True
             self._may_stand_ms = None
+            self._missing.stop()
 
 
 def _can_be_replaced(leader: Leader, statuses: dict[str, Status]) -> bool:

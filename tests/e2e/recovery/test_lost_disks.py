@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 
 import pytest
@@ -85,6 +86,20 @@ def test_a_flipped_bit_in_the_log_is_noticed_and_the_others_wait_for_the_replica
     start(a)
     assert_whole(stage)
     assert c.call("GET", "n") == b"200"
+
+
+def test_a_lagging_replica_applies_the_logs_of_two_that_have_lost_their_datastores(stage):
+    a, b, c = leader_first(stage.cluster)
+    c.stop()
+    with a.connect(30) as client:
+        assert client.call("SET", "large", bytes(5_000_000)) == b"OK"
+        assert [client.call("INCR", "n") for _ in range(200)][-1] == 200
+    kill(a, b)
+    for node in (a, b):
+        shutil.rmtree(damage.data_dir(node) / "datastore")
+    start(a, b, c)
+    assert_whole(stage)
+    assert (stored(a, "GET", "n"), stored(a, "STRLEN", "large")) == (b"200", 5_000_000)
 
 
 def test_a_flipped_bit_in_the_leaders_log_never_reaches_a_follower(stage):

@@ -1,0 +1,83 @@
+"""A replica that has lost its datastore still has its log. The best remaining replica may be missing the end of that
+log, so it fetches and applies those entries before it stands for election.
+
+    best replica --FetchEntries(the end of its log)--> replica without a position
+                 <--Entries(the next ones, or none)--
+
+No leader takes part, and nothing is acknowledged or committed. By log matching, the result is as if the entries had
+come from their leader. As in a replay of the replica's own log, no value can be reloaded, so keys may stay dirty.
+"""
+
+import math
+from collections.abc import Mapping
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import SEQ, START, Entry, Position
+from dynomite_mp.protocol.log.messages import Contents, Entries, FetchEntries, Status
+from dynomite_mp.protocol.log.unpacking import sliced_entry
+from dynomite_mp.replication.log.bulk import VALUES
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+
+class MissingEntries:
+    def __init__(self, env: Environment, copy: LocalCopy) -> None:
+        self._env = env
+        self._copy = copy
+        self.source = ""  # the replica that it is fetching from
+        self._refused: set[str] = set()  # their logs do not continue this one
+        self._asked_ms = -math.inf
+
+    @property
+    def _end(self) -> Position:
+        return self._copy.log.term, self._copy.log.last
+
+    @property
+    def _can_apply(self) -> bool:
+        """A datastore that is ahead of its log would execute writes twice, or keep parts of transactions."""
+        copy = self._copy
+        is_exact = copy.contents is Contents.EXACT and ALL_KEYS not in copy.dirty and not copy.ballot.has_prior_keys
+        return is_exact and copy.ballot.is_member and copy.position > START
+
+    def fetch(self, sources: Mapping[str, Status], *, is_busy: bool) -> bool:
+        """Ask the source with the newest log that may continue this one. Return whether there is such a source."""
+        env, copy, before = self._env, self._copy, self.source
+        own = copy.log.position_at(copy.log.last)
+        able = [one for one, status in sources.items() if status.logged > own and one not in self._refused]
+        self.source = max(able, key=lambda one: sources[one].logged) if able and self._can_apply else ""
+        if self.source and not is_busy and (self.source != before or env.now_ms > self._asked_ms + env.heartbeat_ms):
+            self._asked_ms = env.now_ms
+            env.send(self.source, copy.name, FetchEntries(self._end, copy.ballot.base))
+        return bool(self.source)
+
+    def stop(self) -> None:
+        self.source = ""
+        self._refused.clear()
+
+    def on_fetch(self, member: str, fetch: FetchEntries) -> None:
+        """Answer without the last entries of an isolated leader. Those are merged after the election."""
+        copy, (term, seq) = self._copy, fetch.after
+        if self._env.bulk.is_sending(member, (copy.name, VALUES)):
+            return
+        count = copy.log.position_at(copy.log.last)[SEQ] - seq
+        continues = count > 0 and copy.log.term_at(seq) == term and copy.ballot.base == fetch.base
+        packed = copy.log.read(seq + 1)[:count] if continues else []
+        self._env.note_large(sum(map(len, packed)))
+        self._env.send(member, copy.name, Entries(fetch.after, packed))
+
+    def accepts(self, sender: str, message: Entries) -> bool:
+        """Return whether the answer has entries to apply now. A refusal stands although the log has grown since,
+        because an isolated leader may never stop writing."""
+        if not message.entries and sender == self.source:
+            self._refused.add(sender)
+            self._env.has_update = True
+        return bool(message.entries) and (sender, message.after) == (self.source, self._end) and self._can_apply
+
+    def apply(self, message: Entries) -> Job[None]:
+        copy, entries = self._copy, [sliced_entry(one, Entry) for one in message.entries]
+        yield from copy.apply(entries, message.entries, False)
+        copy.commit, self._asked_ms = max(copy.commit, entries[-1].commit), -math.inf
+        self._refused.clear()  # a trimmed log may continue from here
+        for entry in entries:
+            self._env.host.on_written(entry.keys)

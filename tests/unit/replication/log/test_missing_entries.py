@@ -1,0 +1,84 @@
+"""Most replicas lose their datastores while another one lags. Their logs supply its writes, or the loss is reported."""
+
+import pytest
+
+from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.store import Store
+
+
+def emptied_majority(*writes):
+    world = started()
+    machines = *majority, behind = leader_first(world)
+    ask(behind, "SET", "k", "old", level="DC_QUORUM")
+    world.run(1)
+    behind.kill()
+    for words in writes:
+        ask(majority[0], *words, level="DC_QUORUM")
+    assert ask(majority[0], "APPEND", "k", "er", level="DC_QUORUM") == 5
+    for machine in majority:
+        machine.kill()
+        machine.store = Store()
+    return world, machines
+
+
+def reports_loss(machines):
+    return any(replica_of(one).copy.ballot.has_lost_writes for one in machines)
+
+
+@pytest.mark.parametrize("has_new_disk", [False, True])
+@pytest.mark.parametrize("count", [0, 20])
+def test_the_lagging_replica_applies_their_entries_before_it_leads(has_new_disk, count):
+    world, machines = emptied_majority(*[("APPEND", "large", "x" * 50_000)] * count)
+    if has_new_disk:
+        machines[1].disks = {}
+    world.start()
+    settle(world)
+    assert [stored(one, "k") for one in machines] == [b"older"] * 3
+    assert [len(stored(one, "large") or "") for one in machines] == [50_000 * count] * 3
+    assert not reports_loss(machines)
+
+
+def test_a_log_with_every_committed_entry_ends_the_wait_for_an_absent_replica():
+    world, (emptied, _, behind) = emptied_majority()
+    behind.start()
+    world.run(3)
+    emptied.start()
+    world.run(5)
+    assert ask(behind, "GET", "k", level="DC_QUORUM") == b"older"
+
+
+def test_writes_of_an_emptied_isolated_leader_are_merged_afterwards():
+    world, machines = emptied_majority()
+    machines[1].disks = {}
+    machines[0].start()
+    world.run(3)
+    assert ask(machines[0], "INCR", "count", level="DC_ONE") == 1
+    for machine in machines[1:]:
+        machine.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"older", b"1")] * 3
+
+
+def test_keys_that_have_expired_meanwhile_do_not_stop_the_replay():
+    world, machines = emptied_majority(("SET", "brief", "1", "PX", "2000"), ("INCR", "brief"))
+    world.run(5)
+    world.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "brief")) for one in machines] == [(b"older", None)] * 3
+    assert not reports_loss(machines)
+
+
+@pytest.mark.parametrize("has_new_disk", [False, True])
+def test_the_loss_of_the_last_entry_is_reported_if_the_logs_have_diverged(has_new_disk):
+    world, machines = emptied_majority()
+    if has_new_disk:
+        machines[1].disks = {}
+    machines[2].start()
+    world.run(3)
+    assert ask(machines[2], "INCR", "count", level="DC_ONE") == 1
+    for machine in machines[:2]:
+        machine.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"old", b"1")] * 3
+    assert reports_loss(machines)
