@@ -90,6 +90,14 @@ def is_current(node: Node) -> bool:
     return any(row.role == "leader" for row in rows) and all(map(health.is_current, rows))
 
 
+def has_met_datacenters(node: Node) -> bool:
+    """Whether the other datacenters have confirmed the logs that it leads. Until then a first full sync may begin, and
+    a datacenter that loses its source in that sync refuses requests."""
+    status = node.status()
+    is_delivered = not any(row["waiting"] for row in status["datacenters"])
+    return is_delivered and {"leader"} <= {row["role"] for row in status["replicas"]} <= {"leader", "follower"}
+
+
 def leads(node: Node) -> bool:
     return "leader" in roles(node)
 
@@ -114,6 +122,9 @@ class Cluster:
         for node in self.nodes:
             node.wait_ready()
         self.wait_connected()
+        if len({datacenter for datacenter, _ in self.racks}) > 1:
+            for node in (one for one in self.ours if one.has_log and "replicas" in one.status()):  # 0.2.0 has no log
+                wait_for(partial(has_met_datacenters, node), 30, f"{node} to reach the other datacenters")
         for node in self.nodes:
             if not isinstance(node, CNode):
                 wait_for(partial(is_normal, node), 30, f"{node} to be NORMAL")

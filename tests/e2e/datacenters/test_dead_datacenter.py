@@ -6,10 +6,10 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.log.stage import PATIENT
-from tests.kit.cluster import Cluster, is_in_sync, is_normal, many, running_cluster
+from tests.kit.cluster import Cluster, many, running_cluster
 from tests.kit.faults import signal_all
 from tests.kit.load import process_tree
-from tests.kit.nodes import Node, Resp, wait_for
+from tests.kit.nodes import Node, Resp
 from tests.kit.one_node import MB, own_pids
 from tests.kit.scenarios.dead_datacenter import LAYOUT, here, there
 
@@ -52,8 +52,6 @@ def test_a_datacenter_whose_racks_are_all_empty_is_filled_from_another() -> None
     """Its counters too, of which the other one's queue brings only the last increments."""
     with running_cluster({"dc1": {"r1": "o", "r2": "o"}, "dc2": {"r1": "o"}}) as cluster:
         *lost, other = cluster.nodes
-        # Earlier writes would fail over, and a datacenter refuses requests if it loses the source of its first sync.
-        wait_for(lambda: all(is_in_sync(node) and is_normal(node) for node in cluster.nodes), 30, "both datacenters")
         with other.connect() as client:
             many(client, [(b"INCR", b"k%d" % number) for number in range(100)])
             cluster.wait_equal()

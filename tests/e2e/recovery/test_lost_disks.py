@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import signal
 
 import pytest
@@ -96,7 +95,7 @@ def test_a_lagging_replica_applies_the_logs_of_two_that_have_lost_their_datastor
         assert [client.call("INCR", "n") for _ in range(200)][-1] == 200
     kill(a, b)
     for node in (a, b):
-        shutil.rmtree(damage.data_dir(node) / "datastore")
+        damage.lose_datastore(node)
     start(a, b, c)
     assert_whole(stage)
     assert (stored(a, "GET", "n"), stored(a, "STRLEN", "large")) == (b"200", 5_000_000)
