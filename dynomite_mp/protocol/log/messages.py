@@ -211,7 +211,9 @@ class Status(NamedTuple):
     may_predate_shard: bool = False
     """Its keys have no position, and may be from any time before the topology change that has made the shard."""
     logged: Position = START
-    """Of a replica without a position: the last entry of its log that an elected leader has made."""
+    """While it has no leader: its last entry of an elected leader, if that is later than `position`."""
+    can_fetch: bool = False
+    """It has no leader, and could apply the entries of another replica's log."""
 
     @property
     def role(self) -> Role:
@@ -462,7 +464,7 @@ class RemoteValues(NamedTuple):
 
 
 class FetchEntries(NamedTuple):
-    """Asks a replica that has lost its datastore for the entries behind the sender's last one."""
+    """Asks a replica whose log is ahead of its datastore for the entries behind the sender's last one."""
 
     after: Position
     base: int

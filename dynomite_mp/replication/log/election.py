@@ -127,20 +127,22 @@ def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) 
     return own.can_lead and own.contents == Contents.MIXED and is_needed and covers_commits(shard, own, voters)
 
 
-def useful_logs(shard: Shard, candidate: str, voters: Mapping[str, Status], decision: Decision) -> dict[str, Status]:
-    """Return the replicas whose logs the candidate should apply before it stands; see missing_entries.py.
+def useful_logs(member: str, winners: Sequence[str], voters: Mapping[str, Status]) -> dict[str, Status]:
+    """Return the replicas whose logs the member should apply before an unclean election; see missing_entries.py.
 
-    While a replica is awaited, only a log with every committed entry is useful. Any other may be of a deposed leader.
+    A late replay loses renewed keys. So nobody begins one until that election has winners, and no copy is awaited.
     """
-    logs = {one: status for one, status in voters.items() if status.logged > START and one != candidate}
-    if not logs or candidate not in voters or any(_has_all(shard, one, voters) for one in voters.values()):
-        return {}
-    if verdict(shard, candidate, voters, decision):
-        return logs
-    own = voters[candidate]
-    if not own.can_lead or decision.leader or candidate not in best(voters) or newer(own, voters):
-        return {}
-    return {one: it for one, it in logs.items() if covers_commits(shard, own._replace(position=it.logged), voters)}
+    if member in winners:
+        return {one: status for one, status in voters.items() if one != member}
+    return {one: voters[one] for one in winners if member in better_copies(voters[one], voters)}
+
+
+def better_copies(winner: Status, voters: Mapping[str, Status]) -> list[str]:
+    """Return the replicas that may have the winner's dirty keys, and will outrank it once they have applied its log.
+    A winner without unmerged entries passes its log on as a leader instead; see dirty_winner.py."""
+    able = {one: it for one, it in voters.items() if it.can_fetch and it.can_lead and winner.unmerged}
+    behind = (one for one, it in able.items() if max(it.position, it.reach) < winner.logged)
+    return [one for one in behind if able[one].position > winner.position > START]
 
 
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
@@ -158,9 +160,11 @@ def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> b
 
 def highest_commit(shard: Shard, voters: Mapping[str, Status]) -> Position:
     """Return the last entry that may have got a quorum's reply. After a restart, `commit` is behind the last entry."""
-    held = sorted(one.acknowledged for one in voters.values() if one.acknowledged is not None)
+    held = [one.acknowledged for one in voters.values() if one.acknowledged is not None]
+    ends = held + [one.logged for one in voters.values() if one.acknowledged is None]
     # A replica that is absent or has forgotten may have acknowledged any of these.
-    return max(held[: len(shard.members) - shard.majority + 1] + [one.commit for one in voters.values()])
+    possible = [end for end in ends if sum(one < end for one in held) <= len(shard.members) - shard.majority]
+    return max(possible + [one.commit for one in voters.values()])
 
 
 def best(voters: Mapping[str, Status]) -> list[str]:

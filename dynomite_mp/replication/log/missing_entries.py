@@ -1,7 +1,8 @@
 """A replica that has lost its datastore still has its log. The best remaining replica may be missing the end of that
-log, so it fetches and applies those entries before it stands for election.
+log, so it fetches and applies those entries before it stands for election. Likewise, a whole replica applies the
+longer log of one that has dirty keys and unmerged entries.
 
-    best replica --FetchEntries(the end of its log)--> replica without a position
+    best replica --FetchEntries(the end of its log)--> replica whose log is ahead of its position
                  <--Entries(the next ones, or none)--
 
 No leader takes part, and nothing is acknowledged or committed. By log matching, the result is as if the entries had
@@ -39,6 +40,11 @@ class MissingEntries:
         copy = self._copy
         is_exact = copy.contents is Contents.EXACT and ALL_KEYS not in copy.dirty and not copy.ballot.has_prior_keys
         return is_exact and copy.ballot.is_member and copy.position > START
+
+    @property
+    def can_fetch(self) -> bool:
+        """See Status. Another replica may wait for this one while it says so."""
+        return self._can_apply and not self._refused
 
     def fetch(self, sources: Mapping[str, Status], *, is_busy: bool) -> bool:
         """Ask the source with the newest log that may continue this one. Return whether there is such a source."""

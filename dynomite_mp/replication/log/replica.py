@@ -44,6 +44,7 @@ from dynomite_mp.replication.log.election import (
     Verdict,
     awaited,
     best,
+    better_copies,
     covers_commits,
     current_decision,
     decisions_in,
@@ -135,8 +136,10 @@ class Replica(Jobs):
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
-            logged=copy.log.position_at(copy.log.last) if self._is_open and not copy.has_position else START,
         )  # fmt: skip
+        if self._is_open and not self._leader:
+            end = copy.log.position_at(copy.log.last)
+            status = status._replace(logged=end if end > status.position else START, can_fetch=self._missing.can_fetch)
         if self._awaits_former_datastore:
             return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
         if not isinstance(role, Leader):
@@ -239,7 +242,7 @@ class Replica(Jobs):
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
         if self._missing.source and self.role is None:
-            return f"it is applying the log of {self._missing.source}, which has lost its datastore; wait"
+            return f"it is applying the log of {self._missing.source} before an election; wait"
         others = (one for one in self._env.peers.routes if one in self.shard.members and self._is_other_log(one))
         if not self._leader and (other := next(others, "")):
             return HAS_OTHER_LOG % other
@@ -756,11 +759,11 @@ class Replica(Jobs):
     def _seek_leader(self, statuses: dict[str, Status]) -> None:
         me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
         voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
-        logs = useful_logs(self.shard, me, voters, self.copy.ballot.decision)
-        if self._missing.fetch(logs, is_busy=self.role is None and self._job is not None):
+        verdicts = {member: self._verdict(member, voters) for member in voters}
+        if self._awaits_entries([one for one in voters if verdicts[one] is Verdict.UNCLEAN], voters):
             self._campaign = self._may_stand_ms = None
             return
-        able = [member for member in voters if self._verdict(member, voters)]
+        able = [member for member in voters if verdicts[member]]
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
             better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
             self._seek_votes(voters, better, max(status.epoch for status in statuses.values()))
@@ -788,6 +791,12 @@ class Replica(Jobs):
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 term = isolated_term(self._host.nonce())
                 self._set_role(Leader(self._env, self.shard, self.copy, self.source, term))
+
+    def _awaits_entries(self, winners: list[str], voters: dict[str, Status]) -> bool:
+        """Return whether this replica is applying another one's log, or a better copy is applying this one's."""
+        me, is_busy = self._env.me, self.role is None and self._job is not None
+        is_fetching = self._missing.fetch(useful_logs(me, winners, voters), is_busy=is_busy)
+        return is_fetching or (me in winners and bool(better_copies(voters[me], voters)))
 
     def _verdict(self, member: str, voters: dict[str, Status]) -> Verdict:
         is_interim = member == self._env.me and has_only_whole_log(self.shard, voters[member], voters)

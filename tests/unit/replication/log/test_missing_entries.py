@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.runs import ask, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
 
@@ -39,13 +39,49 @@ def test_the_lagging_replica_applies_their_entries_before_it_leads(has_new_disk,
     assert not reports_loss(machines)
 
 
-def test_a_log_with_every_committed_entry_ends_the_wait_for_an_absent_replica():
-    world, (emptied, _, behind) = emptied_majority()
+def test_no_late_replay_outranks_an_absent_replica_that_has_a_renewed_key():
+    world = started()
+    machines = emptied, whole, behind = leader_first(world)
+    world.run(1)
+    behind.kill()
+    ask(emptied, "SET", "k", "v", "PX", "900", level="DC_QUORUM")
+    ask(emptied, "PERSIST", "k", level="DC_QUORUM")
+    whole.kill()
+    send(emptied, (b"INCR", b"uncommitted"), "DC_QUORUM", lambda *_: None)
+    world.run(0.01)
+    emptied.kill()
+    emptied.store, whole.has_crashed = Store(), True
+    world.run(2)
+    emptied.start()
     behind.start()
     world.run(3)
-    emptied.start()
-    world.run(5)
-    assert ask(behind, "GET", "k", level="DC_QUORUM") == b"older"
+    assert ask(behind, "INCR", "count", level="DC_ONE") == 1
+    whole.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"v", b"1")] * 3
+
+
+def test_a_whole_replica_applies_the_longer_log_of_an_isolated_leader_that_has_replayed_it_late():
+    world = started()
+    machines = late, whole, third = leader_first(world)
+    world.run(1)
+    snapshot = late.store.snapshot()
+    ask(late, "SET", "k", "v", "PX", "900", level="DC_QUORUM")
+    ask(late, "PERSIST", "k", level="DC_QUORUM")
+    whole.kill()
+    assert ask(late, "INCR", "count", level="DC_QUORUM") == 1
+    late.kill()
+    third.kill()
+    late.store.keys, third.store, third.disks = snapshot, Store(), {}
+    world.run(2)
+    late.start()
+    world.run(3)
+    assert ask(late, "INCR", "count", level="DC_ONE") == 2
+    whole.start()
+    third.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"v", b"2")] * 3
+    assert not reports_loss(machines)
 
 
 def test_writes_of_an_emptied_isolated_leader_are_merged_afterwards():
@@ -70,8 +106,10 @@ def test_keys_that_have_expired_meanwhile_do_not_stop_the_replay():
 
 
 @pytest.mark.parametrize("has_new_disk", [False, True])
-def test_the_loss_of_the_last_entry_is_reported_if_the_logs_have_diverged(has_new_disk):
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_the_loss_of_the_last_entry_is_reported_if_the_logs_have_diverged(has_new_disk, has_crashed):
     world, machines = emptied_majority()
+    machines[0].has_crashed = machines[1].has_crashed = has_crashed
     if has_new_disk:
         machines[1].disks = {}
     machines[2].start()

@@ -151,6 +151,8 @@ def test_an_election_that_loses_committed_writes_says_so_until_the_operator_acce
     *others, stale = leader_first(world)
     stale.kill()
     assert [ask(others[0], "INCR", "n", **QUORUM) for _ in range(3)] == [1, 2, 3]
+    for log in (replica_of(one).copy.log for one in others):  # otherwise they would supply those writes
+        log.trim(log.last, 0, 0)
     for end in [FAULTS["store_empty"](world, one) for one in others]:
         end()
     stale.start()
