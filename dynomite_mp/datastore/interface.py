@@ -326,6 +326,10 @@ class Datastore(Protocol):
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""
 
+    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
+        """Return the entries for a replica that has no leader. Behind `commit`, a write that would replace a key with
+        the wrong result of an expired one becomes a RELOAD."""
+
     def by_key(self, write: Write) -> list[Write]:
         """One write for each key that it writes, because the merge rules take one key at a time. If the command
         cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""

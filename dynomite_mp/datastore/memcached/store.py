@@ -119,6 +119,9 @@ class MemcacheStore:
     def emptied_by(self, write: Write) -> Collection[int]:
         return (0,)
 
+    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
+        return entries
+
     def by_key(self, write: Write) -> list[Write]:
         return [write]
 

@@ -14,6 +14,7 @@ from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, with_deadline
+from dynomite_mp.datastore.redis.late_replay import keeping_destinations
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
@@ -23,7 +24,7 @@ from dynomite_mp.datastore.redis.swaps import emptied_by
 from dynomite_mp.datastore.redis.transactions import EXEC, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
-from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Write
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Entry, Write
 from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value, search_for_ambiguous
@@ -122,6 +123,9 @@ class RedisStore:
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
+
+    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
+        return keeping_destinations(entries, commit, now_ms)
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)

@@ -280,6 +280,7 @@ class LogInfo(NamedTuple):
     """That of the leader's ballot."""
     known_after: int | None = None
     """The leader knows the keys of all writes behind this entry."""
+    has_lost_writes: bool = False
 
 
 class Append(NamedTuple):
@@ -475,6 +476,7 @@ class Entries(NamedTuple):
     after: Position
     entries: Sequence[bytes]
     """Empty: this log does not continue the other one."""
+    commit: int
 
 
 Message = (

@@ -2,20 +2,35 @@
 
 That happens when a datastore refuses part of a transaction, replays the log after a deadline has passed, or has a clock
 that is ahead. A leader would log its own values of those keys, and so replace them at a replica that has better ones.
-So the winner only passes its log on to that replica, which then leads.
+So the winner only passes its log on to that replica, which then leads. If it cannot, that replica sets aside the
+values that the winner deletes.
 """
 
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Commands, Job
-from dynomite_mp.protocol.log.entries import EXPECT, NO_DEADLINE, OVERWRITE, RESERVED, START, WRITES
+from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
+    EXPECT,
+    KEYS,
+    KIND,
+    NO_DEADLINE,
+    OVERWRITE,
+    RESERVED,
+    START,
+    WRITES,
+    Entry,
+)
 from dynomite_mp.protocol.log.messages import Contents, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.hand_over import existing
+from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
 from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.pager import fitting
 
 
 def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
@@ -64,6 +79,19 @@ class InterimLeader(Leader):
         then look as whole as that one."""
         self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
         return self._source.next_job()
+
+
+def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> Job[None]:
+    """Keep a follower's values of the keys that are missing in the checkpoint of a leader that has lost writes."""
+    datastore = copy.datastore
+    writes = (write for one in checkpoint.operations for write in one[WRITES])
+    values = [(OVERWRITE, *write[1:]) for write in writes if write[KIND] == CHECKPOINT]
+    keys = sorted({write[KEYS][0] for write in values} - {write[KEYS][0] for write in existing(datastore, values)})
+    while keys:
+        count = yield from fitting(datastore, keys[:PAGE_KEYS])
+        if own := existing(datastore, (yield from datastore.values(keys[:count], False, env.wall_ms()))):
+            set_aside(own, env)
+        del keys[:count]
 
 
 def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:

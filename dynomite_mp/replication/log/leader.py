@@ -322,7 +322,7 @@ class Leader:
             bounds = copy.log.terms, copy.log.first, copy.log.last
             log_info = LogInfo(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
             self._env.bulk.cancel(member, (self._name, ENTRIES))
-            self._env.send(member, self._name, log_info)
+            self._env.send(member, self._name, log_info._replace(has_lost_writes=copy.ballot.has_lost_writes))
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:

@@ -388,7 +388,9 @@ class LocalCopy:
             # The log has these entries, so the journal does not cover a kill before the result is checked.
             keys = [key for entry in page for key in entry.keys if key not in self.dirty]
             keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
-            self.origins = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
+            answered = UNLIMITED if self.ballot.unmerged_from else self.commit
+            safe = self.datastore.for_replay(page, answered, self.clock_ms)
+            self.origins = yield from self._execute(safe, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
             seq = page[-1].seq
             yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
         if seq < self.log.last and self.ballot.unmerged_from:

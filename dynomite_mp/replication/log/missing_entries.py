@@ -13,9 +13,8 @@ import math
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import SEQ, START, Entry, Position
+from dynomite_mp.protocol.log.entries import SEQ, START, Position, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Entries, FetchEntries, Status
-from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
@@ -70,7 +69,7 @@ class MissingEntries:
         continues = count > 0 and copy.log.term_at(seq) == term and copy.ballot.base == fetch.base
         packed = copy.log.read(seq + 1)[:count] if continues else []
         self._env.note_large(sum(map(len, packed)))
-        self._env.send(member, copy.name, Entries(fetch.after, packed))
+        self._env.send(member, copy.name, Entries(fetch.after, packed, copy.commit))
 
     def accepts(self, sender: str, message: Entries) -> bool:
         """Return whether the answer has entries to apply now. A refusal stands although the log has grown since,
@@ -81,8 +80,9 @@ class MissingEntries:
         return bool(message.entries) and (sender, message.after) == (self.source, self._end) and self._can_apply
 
     def apply(self, message: Entries) -> Job[None]:
-        copy, entries = self._copy, [sliced_entry(one, Entry) for one in message.entries]
-        yield from copy.apply(entries, message.entries, False)
+        copy, entries = self._copy, [entry_of(one) for one in message.entries]
+        safe = copy.datastore.for_replay(entries, message.commit, self._env.wall_ms())
+        yield from copy.apply(safe, message.entries, False)
         copy.commit, self._asked_ms = max(copy.commit, entries[-1].commit), -math.inf
         self._refused.clear()  # a trimmed log may continue from here
         for entry in entries:

@@ -765,7 +765,9 @@ class Replica(Jobs):
             return
         able = [member for member in voters if verdicts[member]]
         if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
-            better = sum(self._rank(member, voters) > self._rank(me, voters) for member in able)
+            # A replica whose datastore is behind its log would replace the others' values of its dirty keys.
+            ranks = {one: (voters[one].logged == START, self._rank(one, voters)) for one in able}
+            better = sum(rank > ranks[me] for rank in ranks.values())
             self._seek_votes(voters, better, max(status.epoch for status in statuses.values()))
             return
         self._may_stand_ms = None
@@ -860,6 +862,8 @@ class Replica(Jobs):
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
                     self._tasks.append(self._report_missing_values(self.copy.log.last))  # `commit` lags behind replies
+            elif START < own.logged <= self.copy.ballot.floor and not (successor or self._env.limits.is_cache):
+                self._tasks.append(self._report_missing_values(self.copy.log.last))  # it has replayed its log late
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
