@@ -95,7 +95,7 @@ def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> J
 
 
 def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
-    """Return whether a key that is dirty since a committed entry should still exist, as far as the log tells."""
+    """Return whether a key that is dirty since a committed entry exists, or should as far as the log tells."""
     deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit}
     if ALL_KEYS in deadlines:
         return (yield from _misses_renewed_keys(copy, commit, commands, now_ms))
@@ -113,7 +113,13 @@ def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int)
                     deadlines |= dict.fromkeys(deadlines.keys() & emptied.intersection(keys[removes:]), NO_DEADLINE)
                     emptied.update(keys[:removes])
         yield from copy.datastore.pause()
-    return any(not 0 < deadline <= now_ms for deadline in deadlines.values())
+    if any(not 0 < deadline <= now_ms for deadline in deadlines.values()):
+        return True
+    expired = list(deadlines)  # one that exists has missed the write that set its deadline
+    for page_keys in (expired[at : at + PAGE_KEYS] for at in range(0, len(expired), PAGE_KEYS)):
+        if len((yield from copy.datastore.missing(page_keys))) < len(page_keys):
+            return True
+    return False
 
 
 def _misses_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:

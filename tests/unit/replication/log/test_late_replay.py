@@ -11,6 +11,7 @@ QUORUM = {"level": "DC_QUORUM"}
 WRITES = {
     "renewed": (["RENAME {k}new {k}", "PERSIST {k}"], {b"old"}),
     "computed": (["SUNIONSTORE {k} {k}new"], {b"old"}),
+    "computed and expired": (["SUNIONSTORE {k} {k}new", "PEXPIRE {k} 1000"], None),
     "not renewed": (["RENAME {k}new {k}"], None),
 }
 
