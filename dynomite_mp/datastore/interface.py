@@ -89,6 +89,8 @@ class JournalledRecord(bytes):
     """A record whose transaction has written no other keys than those that it lists, and `other_keys`."""
 
     other_keys: Sequence[bytes]
+    strays: Sequence[bytes] = ()
+    """The keys of other shards that it has written too."""
 
     def __new__(cls, record: bytes, other_keys: Sequence[bytes]) -> "JournalledRecord":
         made = super().__new__(cls, record)
@@ -259,6 +261,9 @@ class Datastore(Protocol):
 
     def open(self) -> Job[bytes | None]:
         """The stored record. The next write fences off every earlier connection of this replica."""
+
+    def take_strays(self) -> Sequence[bytes]:
+        """Return the keys of other shards that `open` has found in a script's journal, each once."""
 
     def save(self, record: bytes, remove: Sequence[bytes] = ()) -> Job[None]:
         """Stores the record and deletes those keys, as one transaction."""

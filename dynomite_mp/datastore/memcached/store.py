@@ -119,6 +119,9 @@ class MemcacheStore:
     def emptied_by(self, write: Write) -> Collection[int]:
         return (0,)
 
+    def take_strays(self) -> Sequence[bytes]:
+        return ()
+
     def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
         return entries
 

@@ -56,6 +56,9 @@ def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
         pairs = list(zip(values[::2], values[1::2], strict=True))
         if unpacker.tell() != len(journal) or UNKNOWN_KEYS in values[::2]:
             return record
-        return JournalledRecord(record, list(filter(owns, (named(*pair) for pair in pairs))))
+        keys = [named(*pair) for pair in pairs]
+        found = JournalledRecord(record, list(filter(owns, keys)))
+        found.strays = [key for key in keys if not owns(key)]
+        return found
     except (ValueError, TypeError, OverflowError):  # the record still says that any key may have been written
         return record

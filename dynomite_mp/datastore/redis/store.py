@@ -5,7 +5,15 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
-from dynomite_mp.datastore.interface import FUNCTIONS, DatastoreTrouble, Exchange, Job, StoreOptions, TimedWrite
+from dynomite_mp.datastore.interface import (
+    FUNCTIONS,
+    DatastoreTrouble,
+    Exchange,
+    Job,
+    JournalledRecord,
+    StoreOptions,
+    TimedWrite,
+)
 from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, merge, renames, torn_file
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
@@ -64,6 +72,7 @@ class RedisStore:
         self._fence = Fence(shard, is_external=options.is_external)
         self._transactions = Transactions(shard, self._own_clock, self._fence)
         self._owns = owns
+        self._logs = (lambda _: True) if options.keeps_strays else owns  # a script's write of that key
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
         self._applier = Applier(self._transactions, self._rights)
@@ -71,6 +80,7 @@ class RedisStore:
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
         self._is_near_limit = self._is_on_disk = self._can_evict = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
+        self._strays: list[bytes] = []
 
     @property
     def evicts(self) -> bool:
@@ -108,7 +118,7 @@ class RedisStore:
         return True
 
     def executor(self, side: int = 0) -> RedisExecutor:
-        owns = (lambda _: True) if self._options.keeps_strays else self._owns
+        owns = self._logs
         effects = Effects(owns, self._creates_consumers)
         position = Position(self._transactions.key, self._options.is_only_shard, side * IDS_PER_SIDE)
         return RedisExecutor(
@@ -123,6 +133,10 @@ class RedisStore:
 
     def conflicts(self) -> KeyConflicts:
         return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
+
+    def take_strays(self) -> Sequence[bytes]:
+        strays, self._strays = self._strays, []
+        return strays
 
     def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
         return keeping_destinations(entries, commit, now_ms)
@@ -201,7 +215,9 @@ class RedisStore:
         stored = yield from self._transactions.first_record(self._can_evict)
         if stored and self._options.is_external:
             yield from torn_file.replace_loaded_file(persistence)
-        return stored and record_in(stored, self._owns)
+        record = stored and record_in(stored, self._logs)
+        self._strays += record.strays if isinstance(record, JournalledRecord) else ()
+        return record
 
     def _note_largest(self, reply: bytes) -> None:
         self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", reply) or LARGEST_BYTES

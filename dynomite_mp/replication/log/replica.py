@@ -322,6 +322,9 @@ class Replica(Jobs):
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
         self._is_open, self._trouble, self._check_ms = True, "", self._env.now_ms
+        strays = copy.datastore.take_strays()
+        if strays and copy.has_position and (copy.dirty or not self._has_opened):  # else it has seen the script's reply
+            self._host.on_strays(strays)
         self._has_opened = True
 
     def _check(self) -> Job[None]:
