@@ -331,9 +331,8 @@ class Datastore(Protocol):
     def if_absent(self, writes: Sequence[Write]) -> list[Write]:
         """The same values, as writes that leave existing keys alone."""
 
-    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
-        """Return the entries for a replica that has no leader. Behind `commit`, a write that would replace a key with
-        the wrong result of an expired one becomes a RELOAD."""
+    def spoiled_keys(self, entries: Sequence[Entry], now_ms: int) -> Sequence[bytes]:
+        """Return the keys that these entries would now compute from an expired key, and that should still exist."""
 
     def by_key(self, write: Write) -> list[Write]:
         """One write for each key that it writes, because the merge rules take one key at a time. If the command

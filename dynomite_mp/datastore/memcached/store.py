@@ -122,8 +122,8 @@ class MemcacheStore:
     def take_strays(self) -> Sequence[bytes]:
         return ()
 
-    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
-        return entries
+    def spoiled_keys(self, entries: Sequence[Entry], now_ms: int) -> Sequence[bytes]:
+        return ()
 
     def by_key(self, write: Write) -> list[Write]:
         return [write]

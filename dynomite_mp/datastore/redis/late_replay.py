@@ -1,42 +1,25 @@
-"""Keeps a replay from destroying a committed value with a write that it cannot repeat, and that may be uncommitted.
+"""Finds the keys that a late replay would replace with a wrong result.
 
-RENAME or SUNIONSTORE from a key that has expired since would leave its destination with neither the old value nor the
-new one. A follower reloads such a key. A replica without a leader may have the last copy, so it keeps the old value as
-a dirty key.
+RENAME or SUNIONSTORE from a key that has expired since leaves its destination with neither the old value nor the new
+one. The write must still run, because the rest of its transaction may delete its other sources.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.merge import name_of
 from dynomite_mp.datastore.redis.renames import copies_key, updates_in_place
-from dynomite_mp.protocol.log.entries import DEADLINE, KEYS, KIND, OVERWRITE, RELOAD, SOURCE, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import DEADLINE, KEYS, KIND, RELOAD, WRITES, Entry, Write
 
 
-def keeping_destinations(entries: Sequence[Entry], commit: int, now_ms: int) -> list[Entry]:
-    """See datastore.interface.Datastore.for_replay."""
-    uncommitted = [entry for entry in entries if entry.seq > commit]
-    writes = (write for entry in uncommitted for one in entry.operations for write in one[WRITES])
+def spoiled_keys(entries: Sequence[Entry], now_ms: int) -> list[bytes]:
+    """See datastore.interface.Datastore.spoiled_keys."""
+    writes = [write for entry in entries for one in entry.operations for write in one[WRITES]]
     changes = (one for one in writes if one[DEADLINE] > 0 or name_of(one) == b"persist")
     is_alive = {key: not 0 < write[DEADLINE] <= now_ms for write in changes for key in write[KEYS]}
-    return [_guarded(entry, is_alive, now_ms) if entry.seq > commit else entry for entry in entries]
-
-
-def _guarded(entry: Entry, is_alive: dict[bytes, bool], now_ms: int) -> Entry:
-    """`is_alive` goes by the last change of each key's deadline."""
-    expired = {key for key, deadline in entry.present.items() if 0 < deadline <= now_ms}
-    absent = set(entry.absent)
-
-    def guarded(writes: Sequence[Write]) -> Iterator[Write]:
-        for write in writes:
-            is_kept = _spoiled_by(write, expired, is_alive) - absent
-            yield from by_key(write) if is_kept else (write,)
-            if 0 < write[DEADLINE] <= now_ms:
-                expired.update(write[KEYS])
-            elif write[KIND] == OVERWRITE:
-                expired.difference_update(write[KEYS])
-
-    return entry._replace(operations=[(*one[:4], list(guarded(one[WRITES])), one[SOURCE]) for one in entry.operations])
+    expired = {key for entry in entries for key, deadline in entry.present.items() if 0 < deadline <= now_ms}
+    expired.update(key for write in writes if 0 < write[DEADLINE] <= now_ms for key in write[KEYS])
+    return sorted({key for write in writes for key in _spoiled_by(write, expired, is_alive)})
 
 
 def _spoiled_by(write: Write, expired: set[bytes], is_alive: dict[bytes, bool]) -> set[bytes]:

@@ -22,7 +22,7 @@ from dynomite_mp.datastore.redis.fence import Fence
 from dynomite_mp.datastore.redis.field_deadlines import EXPIRING_HASHES
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, with_deadline
-from dynomite_mp.datastore.redis.late_replay import keeping_destinations
+from dynomite_mp.datastore.redis.late_replay import spoiled_keys
 from dynomite_mp.datastore.redis.own_clock import OwnClock
 from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
@@ -138,8 +138,8 @@ class RedisStore:
         strays, self._strays = self._strays, []
         return strays
 
-    def for_replay(self, entries: Sequence[Entry], commit: int, now_ms: int) -> Sequence[Entry]:
-        return keeping_destinations(entries, commit, now_ms)
+    def spoiled_keys(self, entries: Sequence[Entry], now_ms: int) -> Sequence[bytes]:
+        return spoiled_keys(entries, now_ms)
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)

@@ -6,7 +6,7 @@ So the winner only passes its log on to that replica, which then leads. If it ca
 values that the winner deletes.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from dynomite_mp.datastore.interface import Commands, Job
 from dynomite_mp.protocol.log.entries import (
@@ -87,10 +87,22 @@ def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> J
     writes = (write for one in checkpoint.operations for write in one[WRITES])
     values = [(OVERWRITE, *write[1:]) for write in writes if write[KIND] == CHECKPOINT]
     keys = sorted({write[KEYS][0] for write in values} - {write[KEYS][0] for write in existing(datastore, values)})
+    yield from _set_aside_values(env, copy, keys, are_conflicts=False)
+
+
+def set_aside_spoiled(env: Environment, copy: LocalCopy, entries: Sequence[Entry]) -> Job[None]:
+    """Keep the values that a replay is about to replace with wrong ones. They are still right if the entries were
+    never committed, and this replica may have the last copy."""
+    keys = list(copy.datastore.spoiled_keys(entries, env.wall_ms()))
+    yield from _set_aside_values(env, copy, keys, are_conflicts=True)
+
+
+def _set_aside_values(env: Environment, copy: LocalCopy, keys: list[bytes], *, are_conflicts: bool) -> Job[None]:
+    datastore = copy.datastore
     while keys:
         count = yield from fitting(datastore, keys[:PAGE_KEYS])
         if own := existing(datastore, (yield from datastore.values(keys[:count], False, env.wall_ms()))):
-            set_aside(own, env)
+            set_aside(own, env, are_conflicts)
         del keys[:count]
 
 

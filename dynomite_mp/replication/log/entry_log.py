@@ -299,11 +299,11 @@ class EntryLog:
         `first`."""
         return self._records.read(seq, size_bytes) if self.first <= seq <= self.last else []
 
-    def pages(self, after: int) -> Iterator[list[Entry]]:
+    def pages(self, after: int, border: int = 0) -> Iterator[list[Entry]]:
         """Return the entries behind `after` that the log still has, a few at a time. Damage leaves a gap between two
-        pages."""
+        pages. No page goes on behind the entry `border`."""
         while (seq := max(after + 1, self.first)) <= self.last:
-            if page := [entry_of(one) for one in self.read(seq)]:
+            if page := [entry_of(one) for one in self.read(seq)[: border + 1 - seq if seq <= border else None]]:
                 after = page[-1].seq
                 yield page
 

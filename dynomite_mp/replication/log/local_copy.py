@@ -16,7 +16,7 @@ Invariants:
 """
 
 import logging
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -83,6 +83,7 @@ class LocalCopy:
         self.expires_early = 0  # at the last reading of the datastore's clock, so a reload would be in vain
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
+        self.before_replay: Callable[[Sequence[Entry]], Job[None]] = lambda _: datastore.pause()  # if not committed
         self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = load_ballot(name, disk, self.log, self.commit)
         self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
@@ -382,15 +383,14 @@ class LocalCopy:
         """Replay the log into a datastore that has lost its last writes, or was restored from an older copy."""
         log.warning("shard %s: the datastore is at entry %d of %d; replaying the log", self.name, seq, self.log.last)
         self._raise_floor()
-        for page in self.log.pages(seq):
+        for page in self.log.pages(seq, self.commit):
             if page[0].seq != seq + 1:
                 break
             # The log has these entries, so the journal does not cover a kill before the result is checked.
             keys = [key for entry in page for key in entry.keys if key not in self.dirty]
             keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
-            answered = UNLIMITED if self.ballot.unmerged_from else self.commit
-            safe = self.datastore.for_replay(page, answered, self.clock_ms)
-            self.origins = yield from self._execute(safe, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
+            yield from self.before_replay(page) if page[0].seq > self.commit else ()
+            self.origins = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
             seq = page[-1].seq
             yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
         if seq < self.log.last and self.ballot.unmerged_from:

@@ -66,6 +66,7 @@ class MissingEntries:
         if self._env.bulk.is_sending(member, (copy.name, VALUES)):
             return
         count = copy.log.position_at(copy.log.last)[SEQ] - seq
+        count = min(count, copy.commit - seq) if seq < copy.commit else count  # the others may be uncommitted
         continues = count > 0 and copy.log.term_at(seq) == term and copy.ballot.base == fetch.base
         packed = copy.log.read(seq + 1)[:count] if continues else []
         self._env.note_large(sum(map(len, packed)))
@@ -81,8 +82,8 @@ class MissingEntries:
 
     def apply(self, message: Entries) -> Job[None]:
         copy, entries = self._copy, [entry_of(one) for one in message.entries]
-        safe = copy.datastore.for_replay(entries, message.commit, self._env.wall_ms())
-        yield from copy.apply(safe, message.entries, False)
+        yield from copy.before_replay(entries) if entries[0].seq > message.commit else ()
+        yield from copy.apply(entries, message.entries, False)
         copy.commit, self._asked_ms = max(copy.commit, entries[-1].commit), -math.inf
         self._refused.clear()  # a trimmed log may continue from here
         for entry in entries:

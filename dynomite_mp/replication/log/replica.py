@@ -39,7 +39,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.log import expired_keys
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis, diagnose
-from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values
+from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values, set_aside_spoiled
 from dynomite_mp.replication.log.election import (
     Verdict,
     awaited,
@@ -92,6 +92,7 @@ class Replica(Jobs):
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
         self._copier = Copier(env, shard, self.copy, self.source)
+        copy.before_replay = partial(set_aside_spoiled, env, copy)
         self._missing = MissingEntries(env, self.copy)
         self.is_leaving = False
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.

@@ -9,10 +9,10 @@ from tests.sim.log.store import Store
 
 QUORUM = {"level": "DC_QUORUM"}
 WRITES = {
-    "renewed": (["RENAME {k}new {k}", "PERSIST {k}"], {b"old"}),
-    "computed": (["SUNIONSTORE {k} {k}new"], {b"old"}),
-    "computed and expired": (["SUNIONSTORE {k} {k}new", "PEXPIRE {k} 1000"], None),
-    "not renewed": (["RENAME {k}new {k}"], None),
+    "renewed": (["RENAME {k}new {k}", "PERSIST {k}"], True),
+    "computed": (["SUNIONSTORE {k} {k}new"], True),
+    "computed and expired": (["SUNIONSTORE {k} {k}new", "PEXPIRE {k} 1000"], False),
+    "not renewed": (["RENAME {k}new {k}"], False),
 }
 
 
@@ -35,15 +35,25 @@ def with_uncommitted(commands):
 
 
 @pytest.mark.parametrize("is_fetched", [False, True])
-@pytest.mark.parametrize(("commands", "expected"), WRITES.values(), ids=WRITES)
-def test_an_uncommitted_write_from_an_expired_key_happens_whole_or_not_at_all(commands, expected, is_fetched):
+@pytest.mark.parametrize(("commands", "is_wrong"), WRITES.values(), ids=WRITES)
+def test_a_value_is_set_aside_before_an_uncommitted_write_spoils_it(commands, is_wrong, is_fetched):
     world, machines = with_uncommitted(commands)
     machines[1].has_crashed = True
     if is_fetched:
         machines[0].store = Store()
     world.start()
     settle(world)
-    assert [stored(one, "{k}") for one in machines] == [expected] * 3
+    assert [stored(one, "{k}") for one in machines] == [None] * 3
+    assert any(name[0] == "set aside as a conflict" and b"old" in name[1] for name in world.counts) == is_wrong
+    assert not is_wrong or any(replica_of(one).copy.ballot.has_lost_writes for one in machines)
+
+
+def test_a_transaction_with_an_expired_source_keeps_the_members_of_its_other_sources():
+    world, machines = with_uncommitted(["SADD {k}more more", "SUNIONSTORE {k} {k} {k}more {k}new", "DEL {k}more"])
+    machines[1].has_crashed = True
+    world.start()
+    settle(world)
+    assert [stored(one, "{k}") for one in machines] == [{b"old", b"more"}] * 3
 
 
 def test_a_whole_replica_stands_before_one_with_dirty_keys_and_unmerged_writes():
