@@ -38,7 +38,7 @@ class MissingEntries:
         """A datastore that is ahead of its log would execute writes twice, or keep parts of transactions."""
         copy = self._copy
         is_exact = copy.contents is Contents.EXACT and ALL_KEYS not in copy.dirty and not copy.ballot.has_prior_keys
-        return is_exact and copy.ballot.is_member and copy.position > START
+        return is_exact and copy.ballot.is_member and copy.log.position_at(copy.log.last) > START
 
     @property
     def can_fetch(self) -> bool:

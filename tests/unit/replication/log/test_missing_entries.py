@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.datastore.interface import FUNCTIONS
 from tests.sim.log.runs import ask, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
@@ -37,6 +38,17 @@ def test_the_lagging_replica_applies_their_entries_before_it_leads(has_new_disk,
     assert [stored(one, "k") for one in machines] == [b"older"] * 3
     assert [len(stored(one, "large") or "") for one in machines] == [50_000 * count] * 3
     assert not reports_loss(machines)
+
+
+def test_a_replica_that_has_yet_to_copy_the_function_libraries_fetches_entries():
+    world, machines = emptied_majority()
+    machines[2].start()
+    world.run(0.1)
+    replica_of(machines[2]).copy.mark_dirty([FUNCTIONS], 1)  # as on a new disk, so it has no position
+    for machine in machines[:2]:
+        machine.start()
+    settle(world)
+    assert [stored(one, "k") for one in machines] == [b"older"] * 3
 
 
 def test_no_late_replay_outranks_an_absent_replica_that_has_a_renewed_key():
