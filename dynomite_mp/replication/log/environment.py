@@ -40,6 +40,8 @@ class Environment:
         self._read_us = host.monotonic_us()
         self._offset_us = host.wall_us() - self._read_us
         self.busy_until_ms = 0.0
+        self.datastore_busy_until_ms = 0.0
+        """The same for the datastore. A request that merely arrives does not excuse a datastore that hangs."""
         self.irreplaceable: set[str] = set()
         """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
         self.clock_jumps = 0

@@ -134,6 +134,7 @@ class Jobs:
             self._job_commands = exchange.commands
         elif len(exchange.payload) > LARGE_BYTES:
             self._env.note_large(len(exchange.payload))
+        self._env.datastore_busy_until_ms = self._env.busy_until_ms
         self._host.exchange(self.shard, exchange)
 
     # ---- Replica implements these

@@ -120,6 +120,11 @@ class LogNode:
         """Announce a pause if a value is large. Call this before the value is copied."""
         self._env.note_large(size_bytes)
 
+    def note_datastore_progress(self, size_bytes: int) -> None:
+        """Like `note_large`, for a value that the datastore is working on or sending."""
+        self._env.note_large(size_bytes)
+        self._env.datastore_busy_until_ms = self._env.busy_until_ms
+
     def note_many(self, commands: int) -> None:
         """Announce a pause if a transaction has many commands. Call this before they are handled."""
         self._env.note_many(commands)

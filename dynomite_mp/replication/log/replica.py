@@ -594,7 +594,7 @@ class Replica(Jobs):
     @property
     def _is_stalled(self) -> bool:
         """Whether its datastore has been silent for longer than a job explains."""
-        since_ms = max(self._job_ms, self._env.busy_until_ms)
+        since_ms = max(self._job_ms, self._env.datastore_busy_until_ms)
         patience_ms = max(BUSY_SHARE * self._env.limits.timeout_ms, self.source.patience_ms)
         return self._job is not None and self._env.now_ms > since_ms + patience_ms
 

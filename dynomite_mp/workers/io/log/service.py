@@ -123,7 +123,9 @@ class LogService(LogHost):
         for name, replica in self.node.replicas.items() if store is not None else ():
             assert store is not None
             changed, replied = partial(self._on_datastore, replica.shard), partial(self._on_replies, replica.shard)
-            self._links[name] = StoreLink(self._path, store, self._context.dialect, changed, replied, self.note_large)
+            self._links[name] = StoreLink(
+                self._path, store, self._context.dialect, changed, replied, self.note_datastore_progress
+            )
 
     def suspend(self, is_suspended: bool) -> None:
         """See StoreLink.suspend. To be called again after `swap`, which may make new links."""
@@ -210,6 +212,11 @@ class LogService(LogHost):
         if not self._is_closed:
             self.node.read_clock()
             self.node.note_large(size_bytes)
+
+    def note_datastore_progress(self, size_bytes: int) -> None:
+        if not self._is_closed:
+            self.node.read_clock()
+            self.node.note_datastore_progress(size_bytes)
 
     def note_many(self, commands: int) -> None:
         if not self._is_closed:

@@ -88,7 +88,9 @@ class WorkerLog:
             self._service.set_timeout(self._timeout_ms)
             self._on_start(self._service)
             if self._context.config.is_on_disk and (store := self._context.datastore):
-                self._notices = self._spawn(disk_notices.follow(store, self._context.dialect, self._service.note_large))
+                self._notices = self._spawn(
+                    disk_notices.follow(store, self._context.dialect, self._service.note_datastore_progress)
+                )
         if self._service is not None:
             service, self._swapped = self._service, (topology, links)
             service.swap(topology, links)

@@ -136,7 +136,7 @@ def test_requests_wait_while_a_datastore_loads_a_large_value(loading):
         send(machines[1], words, "DC_QUORUM", lambda _, reply: replies.append(reply))
     for _ in range(60):
         for one in machines[loading]:
-            one.happen(one._life, one.node.note_large, 10_000_000)
+            one.happen(one._life, one.node.note_datastore_progress, 10_000_000)
         world.run(0.2)
     for end in ends:
         end()
