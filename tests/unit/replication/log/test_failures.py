@@ -77,10 +77,11 @@ def test_a_busy_datastore_keeps_its_leader_and_one_that_hangs_does_not(world):
 
 def test_large_requests_do_not_keep_a_leader_whose_datastore_hangs(world):
     leader, other, _ = leader_first(world)
-    FAULTS["store_pause"](world, leader)
+    end = FAULTS["store_pause"](world, leader)
     for second in range(1, 30):
         world.at(second * 1e6, leader.happen, leader._life, leader.node.note_large, 5 << 20)
     assert ask(other, "INCR", "n") == 1 and leader_first(world)[0] is not leader
+    end()
 
 
 def test_a_key_whose_expiry_was_extended_is_whole_at_a_node_that_returns_after_the_first_deadline(world):
