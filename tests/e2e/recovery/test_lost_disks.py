@@ -164,12 +164,16 @@ def test_recover_declares_machines_lost_and_their_replacements_join(stage):
 def test_health_reports_lost_writes_until_the_operator_accepts_that(stage):
     *others, stale = leader_first(stage.cluster)
     kill(stale)
+    assert others[0].call("SET", "lost", "in a damaged entry") == b"OK"
     assert [others[0].call("INCR", "n") for _ in range(3)] == [1, 2, 3]
     kill(*others)
     for node in others:
         damage.lose_datastore(node)
+        segment = damage.log_files(node, "entries-*")[-1]  # an intact log would supply the writes
+        damage.flip_bit(segment, segment.read_bytes().index(b"in a damaged entry"))
     start(stale, *others)
     assert_whole(stage)
+    assert stored(stale, "GET", "lost") is None
     health = "health", "--conf", str(stale.conf_path)
     assert "without some committed writes" in stale.command(*health).stdout
     recover(others[0], "--accept-loss")
