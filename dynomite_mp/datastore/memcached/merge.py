@@ -104,7 +104,7 @@ class ItemConflicts:
             if (touch := as_intended(write)) is not write:
                 self._changes.append((timestamp, (REPLAY, *touch[1:])))
                 self._expiry_set = max(self._expiry_set, timestamp)
-        if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write):
+        if kind in (REPLAY, CHECKPOINT, EXPECT) or is_miss(write) or not command:
             return
         words = words_in(command)
         name = words[0]

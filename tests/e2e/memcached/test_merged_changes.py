@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from dynomite_mp.protocol.log.entries import COMMAND, WRITES, Entry
+from dynomite_mp.protocol.log.entries import COMMAND, SENT_VALUE, WRITES, Entry
 from tests.kit.load.memcache_client import BareMemcached
 from tests.kit.memcached_replica import Replica, now_ms
 
@@ -58,3 +58,10 @@ def test_a_merged_miss_does_not_undo_a_late_set(text):
         work = executor.prepare_writes([one for write in missed for one in rules.merge(2, write, 0, now_ms())])
         replica.run(executor.run([work], b"record", now_ms))
         assert replica.store.merge_late([(1, stored), *((2, one) for one in work.writes)], now_ms())[:1] == [stored]
+
+
+def test_a_value_for_another_datacenter_does_not_affect_a_late_set():
+    with BareMemcached("") as server, server.connect() as client:
+        replica = Replica(client, b"")
+        (stored,) = replica.execute(b"set k 0 0 1\r\n5")[1].operations[0][WRITES]
+        assert replica.store.merge_late([(1, stored), (2, (SENT_VALUE, 0, (b"k",), b"", b"", 0))], now_ms()) == [stored]
