@@ -331,7 +331,8 @@ def test_a_finished_flush_of_the_minority_has_replaced_an_earlier_delayed_flush(
             add(there, b"b")
         set_links("up", [first], others)
         wait_held(cluster.nodes, {b"a": b"1", b"b": b"1"}, b"old")
-        assert not any(map(has_delayed_flush, cluster.nodes))
+        assert not any(map(has_delayed_flush, others))
+        wait_for(lambda: not has_delayed_flush(first), 30, "its sync, which applies both flushes from the log")
 
 
 def test_a_hand_over_does_not_run_a_delayed_flush_that_was_replaced():
