@@ -27,6 +27,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
+from dynomite_mp.replication.log.lost_writes import drops_commits, save_lost_writes
 from dynomite_mp.replication.log.rebase import trim
 from dynomite_mp.replication.log.shards import Shard
 
@@ -62,7 +63,7 @@ class Follower:
         self._question = env.host.nonce()  # 0 once it has been answered
         self._asked_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
-        self._has_handed_over = False
+        self._has_handed_over = self._has_saved = False
         self._has_keys: bool | None = None  # known just before a sync
         self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
@@ -222,9 +223,11 @@ class Follower:
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
             return copy.adopt(log_info.terms)
         fork = copy.log.common(log_info.terms, log_info.last)
-        is_comparable = all(terms and terms[0][FIRST_SEQ] <= copy.commit for terms in (log_info.terms, copy.log.terms))
-        if fork < copy.commit and is_comparable and not self._env.limits.is_cache:
+        if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
+        may_lose = fork < copy.log.last and (copy.ballot.has_lost_writes or log_info.has_lost_writes)
+        if may_lose and not (self._has_saved or self._env.limits.is_cache):
+            return self._save_lost_writes(fork)
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
@@ -249,6 +252,10 @@ class Follower:
             return self._roll_back(fork)
         passes = [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys]
         return self._begin_sync(log_info, passes)
+
+    def _save_lost_writes(self, fork: int) -> Job[None]:
+        yield from save_lost_writes(self._env, self._copy, fork)
+        self._has_saved = True
 
     def _look_for_keys(self) -> Job[None]:
         self._has_keys = yield from self._copy.has_keys()

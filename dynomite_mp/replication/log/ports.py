@@ -224,6 +224,9 @@ class Host(Protocol):
 
         `are_conflicts`: their keys are known to have other writes."""
 
+    def save_lost_writes(self, name: str, writes: Sequence[Write], *, is_first: bool) -> None:
+        """Append to a file for the operator, or start it anew. It may raise OSError."""
+
     def on_strays(self, keys: Sequence[bytes]) -> None:
         """Handle keys of other shards that a script has written to this node's datastore."""
 

@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -99,6 +100,24 @@ def test_a_lagging_replica_applies_the_logs_of_two_that_have_lost_their_datastor
     start(a, b, c)
     assert_whole(stage)
     assert (stored(a, "GET", "n"), stored(a, "STRLEN", "large")) == (b"200", 5_000_000)
+
+
+def test_a_lost_node_that_returns_saves_the_writes_that_the_leader_is_missing(stage):
+    a, b, c = leader_first(stage.cluster)
+    c.stop()
+    assert [a.call("INCR", "n") for _ in range(5)][-1] == 5
+    kill(a, b)
+    start(c)
+    wait_stuck(c, [a, b])
+    recover(c, "--lost", f"{a.host},{b.host}", "--yes")
+    start(a, b)
+    assert_whole(stage)
+    wait_for(lambda: "lost-writes" in recover(c), 60, "the report", poll_s=0.2)
+    (path,) = Path(str(a.conf["data_dir"]), "lost-writes").iterdir()
+    with c.connect(30) as client:
+        client.send_raw(path.read_bytes())
+        assert [client.reply() for _ in range(5)] == [1, 2, 3, 4, 5]
+        assert client.call("GET", "n") == b"5"
 
 
 def test_a_flipped_bit_in_the_leaders_log_never_reaches_a_follower(stage):

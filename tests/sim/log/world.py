@@ -197,7 +197,7 @@ class Machine:
         self.member = member
         self.datacenter = datacenter_of(member)
         self.store = Store()
-        self.disks = {}
+        self.disks, self.lost_writes = {}, {}
         self.node = None
         self.clock_offset_us = 0
         self.has_crashed = False
@@ -460,6 +460,9 @@ class Machine:
     def set_aside(self, writes, are_conflicts=False):
         name = "set aside as a conflict" if are_conflicts else "set aside"
         self.world.counts.update((name, command) for _, _, _, command, _, _ in writes)
+
+    def save_lost_writes(self, name, writes, *, is_first):
+        self.lost_writes[name] = ([] if is_first else self.lost_writes[name]) + list(writes)
 
     def on_strays(self, keys):
         raise AssertionError(f"no script writes {keys}")

@@ -33,7 +33,7 @@ from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_direct
 from dynomite_mp.workers.io.log.host import LogHost
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
-from dynomite_mp.workers.io.log.set_aside import append_writes
+from dynomite_mp.workers.io.log.set_aside import append_writes, save_lost
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -424,6 +424,9 @@ class LogService(LogHost):
 
     def set_aside(self, writes: Sequence[Write], are_conflicts: bool = False) -> None:
         append_writes(self._context.data_dir, map(self.commands.for_client, writes), are_conflicts)
+
+    def save_lost_writes(self, name: str, writes: Sequence[Write], *, is_first: bool) -> None:
+        save_lost(self._context.data_dir, name, map(self.commands.for_client, writes), is_first=is_first)
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config

@@ -1,6 +1,6 @@
-"""Keeps the overwrites that a node cannot order, until an operator applies or deletes them.
+"""Keeps the writes that a node cannot order or that an election has lost, until an operator applies or deletes them.
 
-The file is a plain stream of the datastore's commands, so it can be sent to any node's client port.
+Each file is a plain stream of the datastore's commands, so it can be sent to any node's client port.
 """
 
 import os
@@ -12,6 +12,7 @@ from dynomite_mp.ipc.bulletin import SET_ASIDE, RecoveryRow
 
 NAME: Final = "set-aside"
 CONFLICTS: Final = "set-aside-conflicts"
+LOST: Final = "lost-writes"
 
 
 def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False) -> None:
@@ -25,6 +26,16 @@ def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool
     except OSError:
         os.truncate(path, size_bytes)
         raise
+
+
+def save_lost(data_dir: Path, name: str, commands: Iterable[bytes], *, is_first: bool) -> None:
+    """Raise OSError, so that the log keeps entries for which the disk has no room."""
+    path = data_dir / LOST / name
+    path.parent.mkdir(0o700, exist_ok=True)
+    with path.open("wb" if is_first else "ab") as file:
+        file.writelines(commands)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def set_aside_rows(data_dir: Path) -> tuple[RecoveryRow, ...]:

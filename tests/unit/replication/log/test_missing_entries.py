@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.datastore.interface import FUNCTIONS
+from dynomite_mp.protocol.log.entries import KEYS
 from tests.sim.log.runs import ask, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
@@ -132,3 +133,21 @@ def test_the_loss_of_the_last_entry_is_reported_if_the_logs_have_diverged(has_ne
     settle(world)
     assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"old", b"1")] * 3
     assert reports_loss(machines)
+    assert saved_keys(machines[0]) == [b"k"] and not saved_keys(machines[2])
+
+
+def saved_keys(machine):
+    return [write[KEYS][0] for writes in machine.lost_writes.values() for write in writes]
+
+
+def test_lost_writes_are_saved_once_and_without_those_that_are_merged():
+    world, machines = emptied_majority(*[("APPEND", "large", "x" * 50_000)] * 20)
+    for machine in machines[::2]:
+        machine.start()
+        world.run(3)
+        assert ask(machine, "INCR", "count", level="DC_ONE") == 1
+        machine.kill()
+    world.start()
+    settle(world)
+    assert [stored(one, "count") for one in machines] == [b"2"] * 3
+    assert saved_keys(machines[0]) == saved_keys(machines[1]) == [b"large"] * 20 + [b"k"]
