@@ -211,6 +211,8 @@ class EntryLog:
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
         self._first_with_room = 0
         self._table_bytes = UNLIMITED
+        self.detached: EntryLog | None = None  # reads the entries that are still in the files
+        self.is_pinned = False  # its entries are being saved, so a full disk removes none
         stored = unsealed(disk.load("terms"))
         self.terms: Terms = [(term, first) for term, first in stored or () if first <= self.last]
         newest = self.read(self.last, 0)
@@ -243,7 +245,7 @@ class EntryLog:
 
     @property
     def first(self) -> int:
-        return self._records.first
+        return self._records.first if self.detached is None else self.last + 1
 
     @property
     def term(self) -> int:
@@ -284,7 +286,7 @@ class EntryLog:
 
     def append(self, entries: Sequence[Entry], packed: Sequence[bytes]) -> None:
         assert entries[0].seq == self.last + 1 and entries[-1].seq == self.last + len(entries)
-        assert len(entries) == len(packed)
+        assert len(entries) == len(packed) and self.detached is None
         terms = self.terms
         for entry in entries:
             if not terms or entry.term != terms[-1][TERM]:
@@ -321,7 +323,7 @@ class EntryLog:
         return next((one.clock for one in entries if role_of(one.term) is Role.LEADER and one.clock), 0)
 
     def truncate(self, last: int) -> None:
-        assert last <= self.last
+        assert last <= self.last and self.detached is None
         if self.changes.span.through > last:
             self.changes.reset(0)
         self._cut(self._records.truncate, last)
@@ -332,6 +334,17 @@ class EntryLog:
         """Drop all entries and continue behind `last`."""
         self.changes.reset(0)
         self._drop_entries(terms, last)
+
+    def detach(self, last: int) -> None:
+        """Like `reset`, but the files keep their entries until the next reset; see lost_writes.py."""
+        self.changes.reset(0)
+        whole = self.detached = EntryLog.__new__(EntryLog)
+        whole._records, whole.terms, whole.last, whole.detached = self._records, self.terms, self.last, None
+        self.terms, self.last, self._first_with_room = [one for one in self.terms if one[FIRST_SEQ] <= last], last, 0
+
+    def attach(self) -> None:
+        if self.detached is not None:
+            self.terms, self.last, self.detached = self.detached.terms, self.detached.last, None
 
     def rebase(self, term: int, *, keeps_table: bool, has_remote: bool) -> None:
         """Drop all entries, and skip one of that term, which stands for unknown writes of any key. Those writes were
@@ -351,7 +364,7 @@ class EntryLog:
         self._cut(self._records.reset, last)
 
     def _cut(self, action: Callable[[int], None], last: int) -> None:
-        self._first_with_room = 0
+        self._first_with_room, self.detached = 0, None
         try:
             action(last)
         finally:  # it may have failed half-way
@@ -359,6 +372,9 @@ class EntryLog:
 
     def trim(self, keep_from: int, least_bytes: int, most_bytes: int) -> None:
         """Remove the entries that nobody needs. Those beyond `most_bytes` are left to `compact`."""
+        if self.detached is not None:
+            return
+        self.is_pinned = False
         self._records.trim(keep_from, least_bytes, UNLIMITED)
         self._first_with_room, self._table_bytes = self._records.first_within(most_bytes), most_bytes
         after, through = self.changes.stored.span
@@ -377,7 +393,8 @@ class EntryLog:
 
     def make_room(self, keep_from: int, most_bytes: int) -> None:
         """Remove the entries that have no room on a full disk, where the table cannot take their keys."""
-        self._records.trim(min(keep_from, self._records.first_within(most_bytes)), 0, UNLIMITED)
+        if self.detached is None and not self.is_pinned:
+            self._records.trim(min(keep_from, self._records.first_within(most_bytes)), 0, UNLIMITED)
 
     # ---- the table of changed keys
 

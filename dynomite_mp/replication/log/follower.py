@@ -27,7 +27,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
-from dynomite_mp.replication.log.lost_writes import drops_commits, save_lost_writes
+from dynomite_mp.replication.log.lost_writes import drops_commits, save_before_following
 from dynomite_mp.replication.log.rebase import trim
 from dynomite_mp.replication.log.shards import Shard
 
@@ -225,9 +225,9 @@ class Follower:
         fork = copy.log.common(log_info.terms, log_info.last)
         if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
-        may_lose = fork < copy.log.last and (copy.ballot.has_lost_writes or log_info.has_lost_writes)
-        if may_lose and not (self._has_saved or self._env.limits.is_cache):
-            return self._save_lost_writes(fork)
+        if not self._has_saved and (job := save_before_following(self._env, copy, log_info)):
+            self._has_saved = True  # a failed job ends this role
+            return job
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
@@ -252,10 +252,6 @@ class Follower:
             return self._roll_back(fork)
         passes = [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys]
         return self._begin_sync(log_info, passes)
-
-    def _save_lost_writes(self, fork: int) -> Job[None]:
-        yield from save_lost_writes(self._env, self._copy, fork)
-        self._has_saved = True
 
     def _look_for_keys(self) -> Job[None]:
         self._has_keys = yield from self._copy.has_keys()

@@ -272,12 +272,12 @@ class LocalCopy:
         if (noted_ms := self._disk.noted_clock_ms) > latest_ms:  # from a full disk, or from the datastore's start
             self.note_jump(noted_ms)
             self._disk.note_clock(0)
-        stored = yield from self.datastore.open()
-        record = record_in(stored)
+        record = record_in(stored := (yield from self.datastore.open()))
         if not (has_prior_keys or (record and self.ballot.log_id)):
             yield from self._later_logs.require_none()
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
+        self.log.attach()
         is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
         if record is None or is_foreign or self.ballot.has_lost(record, self.log.terms):
             yield from self._open_without_record(may_be_own=record is None and not self._has_other_address)
@@ -396,7 +396,7 @@ class LocalCopy:
         if seq < self.log.last and self.ballot.unmerged_from:
             self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
         elif seq < self.log.last:
-            self.log.reset(self.log.terms, seq)
+            self.log.detach(seq)
 
     # ---- a follower's changes
 

@@ -1,14 +1,18 @@
-"""A follower saves the writes that an unclean election has lost, before it drops their entries.
+"""A replica drops an entry that may be committed only if its leader has that entry, or after saving its writes.
 
-It cannot merge them: clients have since read and written without them, and may have repeated them. So an operator
-decides. The follower also saves the entries behind its commit position, because that position lags behind the replies.
+Lost writes cannot be merged: clients have since read and written without them, and may have repeated them. So an
+operator decides. Entries behind the commit position are saved too, because that position lags behind the replies.
+
+A log is detached while its datastore is too old to replay it. The replica then has the datastore's position. Other
+replicas can still fetch the entries, until this one has to append another.
 """
 
 import logging
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, FIRST_SEQ, KIND, SOURCE, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import COMMAND, EPOCH, EXPECT, FIRST_SEQ, KIND, SOURCE, WRITES, Entry, Write
 from dynomite_mp.protocol.log.messages import LogInfo
+from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import NEVER_EARLY
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -22,16 +26,32 @@ def drops_commits(copy: LocalCopy, leader: LogInfo, fork: int) -> bool:
     return fork < copy.commit and is_comparable
 
 
-def save_lost_writes(env: Environment, copy: LocalCopy, fork: int) -> Job[None]:
-    """Save the writes behind `fork`. An interrupted job starts the same file anew, so no write is in it twice."""
-    name, count = f"{copy.name}-{copy.log.term_at(fork + 1)}-{fork + 1}", 0
-    for page in copy.log.peeked_pages(fork):
+def save_before_following(env: Environment, copy: LocalCopy, leader: LogInfo) -> Job[None] | None:
+    """Return the job that must end before the log is matched with the leader's, if there is one."""
+    whole = copy.log.detached or copy.log
+    fork = whole.common(leader.terms, leader.last)
+    is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
+    if fork < whole.last and (is_fenced or copy.ballot.has_lost_writes or leader.has_lost_writes):
+        return save_lost_writes(env, copy, fork)
+    return save_lost_writes(env, copy, whole.last) if copy.log.detached else None
+
+
+def save_lost_writes(env: Environment, copy: LocalCopy, after: int = 0) -> Job[None]:
+    """Save the writes behind that entry, and drop a detached log. An interrupted job starts the same file anew, so no
+    write is in it twice."""
+    whole, count = copy.log.detached or copy.log, 0
+    first, copy.log.is_pinned = max(after + 1, whole.first), True
+    name = f"{copy.name}-{whole.term_at(first)}-{first}-{whole.last}"
+    for page in () if env.limits.is_cache else whole.peeked_pages(after):
         if writes := [write for entry in page for write in _unmerged_writes(entry, copy.ballot.unmerged_from)]:
             env.host.save_lost_writes(name, writes, is_first=not count)
             count += len(writes)
         yield from copy.datastore.pause()
     if count:
-        log.error("shard %s: the leader is missing %d writes; see lost-writes/%s in data_dir", copy.name, count, name)
+        log.error("shard %s: %d writes that may be lost are in lost-writes/%s of data_dir", copy.name, count, name)
+    if copy.log.detached:
+        copy.log.reset(copy.log.terms, copy.log.last)
+    copy.log.is_pinned = False
 
 
 def _unmerged_writes(entry: Entry, unmerged_from: int) -> list[Write]:

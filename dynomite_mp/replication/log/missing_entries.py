@@ -65,10 +65,11 @@ class MissingEntries:
         copy, (term, seq) = self._copy, fetch.after
         if self._env.bulk.is_sending(member, (copy.name, VALUES)):
             return
-        count = copy.log.position_at(copy.log.last)[SEQ] - seq
+        whole = copy.log.detached or copy.log
+        count = whole.position_at(whole.last)[SEQ] - seq
         count = min(count, copy.commit - seq) if seq < copy.commit else count  # the others may be uncommitted
-        continues = count > 0 and copy.log.term_at(seq) == term and copy.ballot.base == fetch.base
-        packed = copy.log.read(seq + 1)[:count] if continues else []
+        continues = count > 0 and whole.term_at(seq) == term and copy.ballot.base == fetch.base
+        packed = whole.read(seq + 1)[:count] if continues else []
         self._env.note_large(sum(map(len, packed)))
         self._env.send(member, copy.name, Entries(fetch.after, packed, copy.commit))
 

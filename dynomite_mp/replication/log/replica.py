@@ -65,6 +65,7 @@ from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.jobs import Jobs
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.lost_writes import save_lost_writes
 from dynomite_mp.replication.log.missing_entries import MissingEntries
 from dynomite_mp.replication.log.shards import Shard, has_generation
 
@@ -139,7 +140,8 @@ class Replica(Jobs):
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
         )  # fmt: skip
         if self._is_open and not self._leader:
-            end = copy.log.position_at(copy.log.last)
+            whole = copy.log.detached or copy.log
+            end = whole.position_at(whole.last)
             status = status._replace(logged=end if end > status.position else START, can_fetch=self._missing.can_fetch)
         if self._awaits_former_datastore:
             return status._replace(remains=Remains.ELSEWHERE, reach=max(copy.reach, ballot.floor))
@@ -431,6 +433,8 @@ class Replica(Jobs):
 
     def _on_entries(self, sender: str, message: messages.Entries) -> None:
         def apply() -> Job[None]:
+            if self.copy.log.detached and self._missing.accepts(sender, message):
+                yield from save_lost_writes(self._env, self.copy)
             if not self.is_frozen and self._missing.accepts(sender, message):
                 self._set_role(None)  # an isolated leader has no entry of its own yet, since the logs match
                 self._copier.stop()
@@ -876,6 +880,8 @@ class Replica(Jobs):
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._campaign = None
+            if self.copy.contents is Contents.LOST and not self._env.limits.is_cache:  # it starts its log anew
+                self._tasks.append(save_lost_writes(self._env, self.copy))
             parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             logged = own._replace(position=self.copy.log.position_at(self.copy.log.last))  # an empty cache goes by that

@@ -1,5 +1,7 @@
 """Most replicas lose their datastores while another one lags. Their logs supply its writes, or the loss is reported."""
 
+import errno
+
 import pytest
 
 from dynomite_mp.datastore.interface import FUNCTIONS
@@ -151,3 +153,78 @@ def test_lost_writes_are_saved_once_and_without_those_that_are_merged():
     settle(world)
     assert [stored(one, "count") for one in machines] == [b"2"] * 3
     assert saved_keys(machines[0]) == saved_keys(machines[1]) == [b"large"] * 20 + [b"k"]
+
+
+def outdated_majority():
+    """Two datastores return from before the start of their logs."""
+    world = started()
+    machines = *majority, behind = leader_first(world)
+    world.run(1)
+    snapshots = [one.store.snapshot() for one in majority]
+    for value in ("first", "old"):
+        ask(behind, "SET", "k", value, level="DC_QUORUM")
+    world.run(1)
+    behind.kill()
+    assert ask(majority[0], "APPEND", "k", "er", level="DC_QUORUM") == 5
+    for machine, snapshot in zip(majority, snapshots, strict=True):
+        log = replica_of(machine).copy.log
+        log.trim(log.last, 0, 1 << 30)
+        assert log.first == log.last
+        machine.kill()
+        machine.store.keys = snapshot
+    return world, machines
+
+
+@pytest.mark.parametrize("starts", [0, 2])
+def test_a_log_outlasts_a_snapshot_that_cannot_replay_it(starts):
+    world, machines = outdated_majority()
+    for machine in machines[:2] * starts:
+        machine.start()
+        world.run(3)
+        machine.close_store_connections()
+        world.run(3)
+        machine.kill()
+    world.start()
+    settle(world)
+    assert [stored(one, "k") for one in machines] == [b"older"] * 3
+    assert not reports_loss(machines) and not any(map(saved_keys, machines))
+
+
+def test_an_isolated_leader_saves_the_log_that_it_cannot_replay():
+    world, machines = outdated_majority()
+    machines[0].start()
+    world.run(3)
+    assert ask(machines[0], "INCR", "count", level="DC_ONE") == 1
+    assert saved_keys(machines[0]) == [b"k"]
+    for machine in machines[1:]:
+        machine.start()
+    settle(world)
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"older", b"1")] * 3
+
+
+@pytest.mark.parametrize("fault", [outdated_majority, emptied_majority])
+def test_a_leader_saves_its_log_if_no_datastore_can_replay_it(fault):
+    world, machines = fault()
+    for machine in machines[1:]:
+        machine.store, machine.disks = Store(), {}
+    world.start()
+    settle(world)
+    assert reports_loss(machines) and b"k" in saved_keys(machines[0])
+
+
+def test_a_full_disk_removes_no_entry_that_is_being_saved(monkeypatch):
+    def refuse(*_arguments, **_options):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    world, machines = emptied_majority(*[("APPEND", "large", "x" * 500)] * 20)
+    machines[2].start()
+    world.run(3)
+    assert ask(machines[2], "INCR", "count", level="DC_ONE") == 1
+    with monkeypatch.context() as patch:
+        patch.setattr(machines[0], "save_lost_writes", refuse)
+        patch.setattr(world, "limits", world.limits._replace(log_bytes=1000))
+        for machine in machines[:2]:
+            machine.start()
+        world.run(5)
+    settle(world)
+    assert saved_keys(machines[0]) == [b"large"] * 20 + [b"k"]
