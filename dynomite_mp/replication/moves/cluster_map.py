@@ -111,13 +111,13 @@ class ClusterMap(NamedTuple):
         return layout_of(self.target if self.layout.has_log else self.nodes, self.next_generation)
 
     @property
-    def voters(self) -> list[str]:
-        return sorted(node.id for node in self.nodes if node.id not in self.lost)
+    def voters(self) -> Sequence[str]:
+        return _voters_of(self.nodes, self.lost)
 
     @property
-    def participants(self) -> dict[str, MapNode]:
+    def participants(self) -> Mapping[str, MapNode]:
         """The nodes that a switch waits for."""
-        return {node.id: node for node in (*self.target, *self.nodes) if node.id not in self.lost}
+        return _living(self.target + self.nodes, self.lost)
 
     @property
     def ids(self) -> Mapping[str, str]:
@@ -162,6 +162,16 @@ class ClusterMap(NamedTuple):
             settled = self._settled(self.next_generation, self.target)
             return settled._replace(switched_us=max(clock_us, self.switched_us))
         return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
+
+
+@lru_cache(maxsize=8)
+def _voters_of(nodes: Nodes, lost: tuple[str, ...]) -> Sequence[str]:
+    return sorted(_living(nodes, lost))
+
+
+@lru_cache(maxsize=8)
+def _living(nodes: Nodes, lost: tuple[str, ...]) -> Mapping[str, MapNode]:
+    return {node.id: node for node in nodes if node.id not in lost}
 
 
 @lru_cache(maxsize=8)

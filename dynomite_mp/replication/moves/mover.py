@@ -188,8 +188,8 @@ class Mover:
 
     @property
     def tick_ms(self) -> int:
-        if self.map.is_paused:
-            return PAUSED_TICK_MS
+        if self.map.is_paused:  # a pause that waits for a dead node must not keep the others busy
+            return min(max(PAUSED_TICK_MS, int(self._now_ms - self._since_ms) // 32), WAITING_TICK_MS)
         is_waiting = self.steps.is_active or self.excluding
         return WORKING_TICK_MS if self.steps.is_working else WAITING_TICK_MS if is_waiting else IDLE_TICK_MS
 

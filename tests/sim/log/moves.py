@@ -42,7 +42,7 @@ class MoveHost:
 
     def send(self, address, frame):
         machine, target = self._machine, self._machine.world.machines[address]
-        event = target.happen, target.life, lambda: target.mover.on_frame(frame)
+        event = target.happen, target.life, target.wake_mover, lambda: target.mover.on_frame(frame)
         machine.world.carry(machine.name, target.name, *event, size_bytes=len(frame))
 
     def unconnected(self):
@@ -64,7 +64,7 @@ class MoveHost:
         elif is_wanted and self.connection is None and machine.is_store_up:
             connection = self.connection = Connection()
             up = lambda: connection.is_open and machine.mover.steps.on_datastore(True)  # noqa: E731
-            machine.world.at(500, machine.happen, machine.life, up)
+            machine.world.at(500, machine.happen, machine.life, machine.wake_mover, up)
 
     def exchange(self, exchange):
         machine, connection, life = self._machine, self.connection, self._machine.life
@@ -73,7 +73,7 @@ class MoveHost:
             if connection.is_open:
                 replies = machine.store.serve(connection, exchange.payload, machine.wall_us() // 1000)
                 give = lambda: connection.is_open and machine.mover.steps.on_replies(replies)  # noqa: E731
-                machine.world.at(machine.world.latency_us() / 2, machine.happen, life, give)
+                machine.world.at(machine.world.latency_us() / 2, machine.happen, life, machine.wake_mover, give)
 
         if connection is not None:
             machine.world.at(machine.world.latency_us() / 2, serve)
@@ -111,6 +111,7 @@ class MovingMachine(Machine):
     def start(self):
         self._life += 1
         self._flushes, self._held, self._shards = False, None, None
+        self._is_due, self._acts = True, 0
         self.host = MoveHost(self)
         store = MapStore(Stored.decode(self.stored.encode()), lambda stored: setattr(self, "stored", stored))
         self.mover = Mover(self.host, self.world.limits, store, self._configured, self._contacts)
@@ -200,20 +201,29 @@ class MovingMachine(Machine):
             self._flushes = True
             self.world.at(self.world.rng.choice((0, 0, 50)), self.happen, life, self._flush)
 
+    def wake_mover(self, event):
+        """As in a real node, the Mover's own events make it act, and those of the log do not."""
+        event()
+        self._is_due = True
+
     def _flush(self):
         self._flushes = False
-        if self.mover.map.is_paused or self.node is None or self._is_due:
-            self._is_due = False
+        if self._is_due:
+            self._is_due, self._acts = False, self._acts + 1
             self.mover.act()
+            self.world.at(self.mover.tick_ms * 1000, self._on_timer, self._life, self._acts)
         if self.node is not None:
             self.node.flush()
 
     def _tick(self, life):
-        self._is_due = True
         if self.node is not None:
             self.node.tick()
-        delay_us = min(self.mover.tick_ms * 1000, BUSY_TICK_US if self.node and self.node.is_busy else IDLE_TICK_US)
+        delay_us = BUSY_TICK_US if self.node is None or self.node.is_busy else IDLE_TICK_US
         self.world.at(delay_us, self.happen, life, self._tick, life)
+
+    def _on_timer(self, life, acts):
+        if acts == self._acts:
+            self.happen(life, self.wake_mover, lambda: None)
 
     def send(self, member, frame):
         target = self._machine_of(member)
@@ -299,7 +309,7 @@ class MovingWorld(World):
         return wanted
 
     def order(self, wanted, machine):
-        machine.happen(machine.life, machine.mover.order, wanted)
+        machine.happen(machine.life, machine.wake_mover, lambda: machine.mover.order(wanted))
         assert self.run(10, lambda: self.map.version >= wanted.version), described(self)
 
     def has_changed(self):
