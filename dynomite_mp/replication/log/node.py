@@ -80,6 +80,8 @@ class LogNode:
             self._by_name.setdefault(shard.name, []).append(coordinator)
         self.other_origins: dict[int, Callable[[Replies], None]] = {}
         """Who gets the replies to requests that this node has given its own leader without a coordinator."""
+        self.reload_moving: Callable[[Sequence[bytes]], Sequence[bytes]] = lambda keys: keys
+        """Reloads the keys that are moving to this node, and returns the others."""
         self._beat_ms = 0.0
         self._has_changed = True  # what this node knows of the others
         self._is_frozen = False

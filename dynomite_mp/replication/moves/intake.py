@@ -159,6 +159,12 @@ class Intake:
             found.append((transfer.key, transfer.position))
         return found if self._has_begun else None
 
+    def reload(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """See Transfer."""
+        for source in self._sources:
+            keys = source.transfer.reload(keys)
+        return keys
+
     def on_answer(self, answer: Pulled | Declined) -> None:
         for source in self._sources:
             if source.pull is None or source.pull.number != answer.number or source.pulled is not None:

@@ -16,7 +16,7 @@ Invariants:
 """
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -202,6 +202,9 @@ class LocalSteps:
         if self._intake is not None:
             self._intake.on_part(address, shard, now_ms)
 
+    def _reload(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        return keys if self._intake is None else self._intake.reload(keys)
+
     def _give_up(self, why: str) -> None:
         log.warning("this node starts its part of the topology change again: %s", why)
         self._intake = self._cleaning = self._returning = self._old_writes = None
@@ -264,6 +267,7 @@ class LocalSteps:
         """Hold requests and freeze replicas as the map demands. A new log needs this before its first turn."""
         self._host.hold(self._store.stored.map is not None and self._store.stored.map.is_paused)
         if self._host.log is not None:
+            self._host.log.reload_moving = self._reload
             self._host.log.freeze(self._is_frozen or self._store.stored.old_writes is OldWritesStep.COLLECT)
 
     @property

@@ -49,6 +49,7 @@ class Transfer:
         self.copied_keys = self.copied_bytes = 0
         self.pager = Pager[Pulled]()
         self._owns = owns
+        self._strays: dict[bytes, None] = {}  # written since the last values were sent to the datastore
         self._scan = scan
         self._cursor: int | None = 0
         self._connection = 0
@@ -65,6 +66,13 @@ class Transfer:
     @property
     def is_nearly_exact(self) -> bool:
         return not (self.is_scanning or self.is_behind or self.trouble) and len(self.dirty) <= self.pager.page_keys
+
+    def reload(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Copy keys again that a script of this node has written. Return those of other ranges."""
+        own = dict.fromkeys(filter(self._owns, keys))
+        self.dirty |= own
+        self._strays |= own
+        return [key for key in keys if key not in own]
 
     def pull(self, number: int, *, wants_page: bool) -> Pull:
         pager, keys = self.pager, list(islice(self.dirty, self.pager.page_keys))
@@ -108,12 +116,12 @@ class Transfer:
         self.position, self.is_behind = pulled.position, pulled.writes is None
 
     def _put(self, store: Datastore, record: bytes, writes: Sequence[Write], are_portable: bool) -> Job[None]:
-        refused, refusal = dict[bytes, None](), ""
+        refused, refusal, self._strays = dict[bytes, None](), "", {}
         for part, _ in in_transactions(writes):
             applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, part, 0)])], (), record, False)
             refused, refusal = refused | dict.fromkeys(applied.dirty), applied.refusal or refusal
         keys = {key for write in writes for key in write[KEYS]}
-        self.dirty = {key: None for key in self.dirty if key not in keys} | refused
+        self.dirty = {key: None for key in self.dirty if key not in keys} | refused | self._strays
         self.copied_keys += len(keys)
         self.copied_bytes += sum(len(write[COMMAND]) for write in writes)
         self.pager.note_refused(refused, refusal, were_portable=are_portable)

@@ -331,3 +331,19 @@ def test_a_removal_is_refused_if_the_remaining_node_has_too_little_memory(nodes)
         assert f"{address(first)} would need about" in done.stdout + done.stderr
     assert done.returncode != 0
     assert order(first)["version"] == 0
+
+
+def test_a_copied_key_is_reloaded_if_a_script_of_its_future_owner_writes_it(nodes):
+    def keys_at(node):
+        with node.store() as store:
+            return set(store.call("keys", "filler:*"))
+
+    first, second = started(nodes, {"dc1": {"r1": 2}})
+    values = fill(first, 1200)
+    own = keys_at(first)
+    begin(first, remove=[second], rate=SLOW_RATE)
+    copied = min(wait_for(lambda: keys_at(first) - own, 60, "the first page"))
+    reply = first.call("eval", "return redis.call('set', ARGV[1], 'new')", 1, min(own), copied)
+    wait_stable(first)
+    has_switched = reply == b"OK"  # before the script, on a very busy machine
+    assert read(first, list(values)) == values | ({copied: b"new"} if has_switched else {})

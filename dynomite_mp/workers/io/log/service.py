@@ -433,8 +433,8 @@ class LogService(LogHost):
         owned, others = self._by_replica([key for key in keys if _has_owner(config, key)])
         for replica, own in owned.items():
             replica.reload(own)
-        if others:
-            next(iter(self.node.replicas.values())).remove(others)
+        if unowned := self.node.reload_moving(others):
+            next(iter(self.node.replicas.values())).remove(unowned)
 
 
 def _remote_shards(topology: Topology) -> dict[str, list[Shard]]:
