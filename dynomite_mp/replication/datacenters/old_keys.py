@@ -34,6 +34,11 @@ def is_deciding(status: RemoteStatus) -> bool:
     return status.is_filling and HELD in status.origins
 
 
+def had_log(origins: Mapping[int, int]) -> bool:
+    """Return whether the keys are from a log that has since begun anew, because they had lost their position."""
+    return origins.get(HELD, UNLIMITED) < UNLIMITED
+
+
 def predate_switch(copy: LocalCopy) -> Job[bool]:
     if copy.ballot.floor == MISSED_SWITCH:
         return True

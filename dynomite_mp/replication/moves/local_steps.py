@@ -255,7 +255,7 @@ class LocalSteps:
             for replica in self._replicas[:1]:
                 replica.add_task(look(replica))
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
-        if not outdated or self._takes_part:
+        if not outdated or self._takes_part or self._job is not None:  # a job relies on `held` until it ends
             return
         stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True, given=())
         if self._store.save(stored):

@@ -13,6 +13,7 @@ from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.protocol.log.moves import Holding
 from dynomite_mp.replication.datacenters.homes import moves_in
+from dynomite_mp.replication.datacenters.old_keys import had_log
 from dynomite_mp.replication.datacenters.origins import (
     LOG_BITS,
     MISSED_SWITCH,
@@ -140,6 +141,8 @@ def has_met_others(replica: Replica) -> bool:
     """Return whether its log has committed with another rack, or followed another datacenter. A new disk can begin a
     log alone, which shows nothing about its keys."""
     if replica.copy.ballot.log_id and len(replica.shard.members) > 1:
+        return True
+    if had_log(replica.copy.origins):
         return True
     entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
     return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
