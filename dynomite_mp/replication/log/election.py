@@ -120,6 +120,11 @@ def is_new(status: Status) -> bool:
     return not (status.log_id or status.remains) and status.position == START and status.acknowledged in (None, START)
 
 
+def is_detached(status: Status) -> bool:
+    """Return whether its datastore is too old to replay its log; see lost_writes.py."""
+    return status.contents < Contents.LOST and status.logged > max(status.position, status.reach)
+
+
 def has_only_whole_log(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
     """Return whether its log has every committed entry, but neither its keys nor another voter's are fit to be
     served."""

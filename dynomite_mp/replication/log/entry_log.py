@@ -342,6 +342,10 @@ class EntryLog:
         whole._records, whole.terms, whole.last, whole.detached = self._records, self.terms, self.last, None
         self.terms, self.last, self._first_with_room = [one for one in self.terms if one[FIRST_SEQ] <= last], last, 0
 
+    def drop_detached(self) -> None:
+        if self.detached is not None:
+            self.reset(self.terms, self.last)
+
     def attach(self) -> None:
         if self.detached is not None:
             self.terms, self.last, self.detached = self.detached.terms, self.detached.last, None

@@ -27,7 +27,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
-from dynomite_mp.replication.log.lost_writes import drops_commits, save_before_following
+from dynomite_mp.replication.log.lost_writes import LostWrites, drops_commits
 from dynomite_mp.replication.log.rebase import trim
 from dynomite_mp.replication.log.shards import Shard
 
@@ -43,11 +43,12 @@ HAS_FOREIGN_KEYS: Final = (
 
 class Follower:
     def __init__(
-        self, env: Environment, shard: Shard, copy: LocalCopy, copier: Copier, source: Source, leader: str,
-        epoch: int,
+        self, env: Environment, shard: Shard, copy: LocalCopy, copier: Copier, source: Source,
+        lost_writes: LostWrites, leader: str, epoch: int,
     ) -> None:  # fmt: skip
         self._copier = copier
         self._source = source
+        self._lost_writes = lost_writes
         self._env = env
         self._shard, self._name = shard, shard.name
         self._copy = copy
@@ -63,7 +64,7 @@ class Follower:
         self._question = env.host.nonce()  # 0 once it has been answered
         self._asked_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
-        self._has_handed_over = self._has_saved = False
+        self._has_handed_over = False
         self._has_keys: bool | None = None  # known just before a sync
         self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
@@ -225,9 +226,9 @@ class Follower:
         fork = copy.log.common(log_info.terms, log_info.last)
         if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
-        if not self._has_saved and (job := save_before_following(self._env, copy, log_info)):
-            self._has_saved = True  # a failed job ends this role
+        if job := self._lost_writes.before_following(log_info):
             return job
+        copy.log.drop_detached()
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first

@@ -45,7 +45,6 @@ from dynomite_mp.replication.log.bulk import ENTRIES, VALUES
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
-from dynomite_mp.replication.log.lost_writes import save_lost_writes
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
 from dynomite_mp.replication.log.rebase import continue_empty, rebase, trim
@@ -146,8 +145,6 @@ class Leader:
     # ---- the datastore
 
     def next_job(self) -> Job[None] | None:
-        if self._copy.log.detached is not None and (self.is_elected or self._batches.waiting):
-            return save_lost_writes(self._env, self._copy)
         if not self._first:
             return self._begin()
         if self._source.fetches and self.is_elected and (job := self._source.next_job()):
@@ -205,7 +202,8 @@ class Leader:
                 copy.promise(has_prior_keys=False, base=self._env.host.nonce())
                 yield from copy.save()
             copy.promise(remembers=True)
-        self._first, self._answered = copy.log.last + (not self.is_elected), copy.log.last
+        self._first = copy.log.last + (not self.is_elected)
+        self._answered = copy.log.last
         for member in self._followers if self.is_elected else ():
             self.on_follow(member)
         self._env.has_update = True
@@ -474,7 +472,8 @@ class Leader:
         return found
 
     def _note_early(self, seq: int) -> None:
-        copy, self._early = self._copy, seq
+        copy = self._copy
+        self._early = seq
         if not copy.ballot.unmerged_from:
             copy.promise(unmerged_from=copy.commit + 1, unmerged_origin=self._env.host.nonce())
             self._env.has_update = True

@@ -4,14 +4,14 @@ Lost writes cannot be merged: clients have since read and written without them, 
 operator decides. Entries behind the commit position are saved too, because that position lags behind the replies.
 
 A log is detached while its datastore is too old to replay it. The replica then has the datastore's position. Other
-replicas can still fetch the entries, until this one has to append another.
+replicas can still fetch the entries, until this one has to append another. So it does not become an isolated leader.
 """
 
 import logging
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import COMMAND, EPOCH, EXPECT, FIRST_SEQ, KIND, SOURCE, WRITES, Entry, Write
-from dynomite_mp.protocol.log.messages import LogInfo
+from dynomite_mp.protocol.log.messages import Contents, LogInfo
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import NEVER_EARLY
@@ -26,32 +26,48 @@ def drops_commits(copy: LocalCopy, leader: LogInfo, fork: int) -> bool:
     return fork < copy.commit and is_comparable
 
 
-def save_before_following(env: Environment, copy: LocalCopy, leader: LogInfo) -> Job[None] | None:
-    """Return the job that must end before the log is matched with the leader's, if there is one."""
-    whole = copy.log.detached or copy.log
-    fork = whole.common(leader.terms, leader.last)
-    is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
-    if fork < whole.last and (is_fenced or copy.ballot.has_lost_writes or leader.has_lost_writes):
-        return save_lost_writes(env, copy, fork)
-    return save_lost_writes(env, copy, whole.last) if copy.log.detached else None
+class LostWrites:
+    def __init__(self, env: Environment, copy: LocalCopy) -> None:
+        self._env = env
+        self._copy = copy
+        self._name = self._finished = ""  # the last file that it has begun, and the last whole one
+        self._through = self._count = 0  # the last entry in that file, and the number of its writes
 
+    def before_following(self, leader: LogInfo) -> Job[None] | None:
+        """Return the job that must end before the log is matched with the leader's, if there is one."""
+        whole = self._copy.log.detached or self._copy.log
+        is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
+        may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes
+        return self._job(whole.common(leader.terms, leader.last)) if may_lose else None
 
-def save_lost_writes(env: Environment, copy: LocalCopy, after: int = 0) -> Job[None]:
-    """Save the writes behind that entry, and drop a detached log. An interrupted job starts the same file anew, so no
-    write is in it twice."""
-    whole, count = copy.log.detached or copy.log, 0
-    first, copy.log.is_pinned = max(after + 1, whole.first), True
-    name = f"{copy.name}-{whole.term_at(first)}-{first}-{whole.last}"
-    for page in () if env.limits.is_cache else whole.peeked_pages(after):
-        if writes := [write for entry in page for write in _unmerged_writes(entry, copy.ballot.unmerged_from)]:
-            env.host.save_lost_writes(name, writes, is_first=not count)
-            count += len(writes)
-        yield from copy.datastore.pause()
-    if count:
-        log.error("shard %s: %d writes that may be lost are in lost-writes/%s of data_dir", copy.name, count, name)
-    if copy.log.detached:
-        copy.log.reset(copy.log.terms, copy.log.last)
-    copy.log.is_pinned = False
+    def before_leading(self) -> Job[None] | None:
+        """Return the job that must end before the replica stands for election, because it would drop its log. A winner
+        whose disk has no room for the file would use up epochs."""
+        return self._job(0) if self._copy.log.detached or self._copy.contents is Contents.LOST else None
+
+    def _job(self, after: int) -> Job[None] | None:
+        whole = self._copy.log.detached or self._copy.log
+        first, (term, last) = max(after + 1, whole.first), whole.position_at(whole.last)
+        name = f"{self._copy.name}-{term}-{first}-{last}"
+        return None if first > last or name == self._finished or self._env.limits.is_cache else self._save(name, after)
+
+    def _save(self, name: str, after: int) -> Job[None]:
+        """Begin or resume the file."""
+        copy, host = self._copy, self._env.host
+        if name == self._finished:
+            return
+        if name != self._name or not host.has_begun_lost_writes(name):
+            self._name, self._through, self._count = name, after, 0
+        copy.log.is_pinned = True
+        for page in (copy.log.detached or copy.log).peeked_pages(self._through):
+            if writes := [write for entry in page for write in _unmerged_writes(entry, copy.ballot.unmerged_from)]:
+                host.save_lost_writes(name, writes, is_first=not self._count)
+                self._through, self._count = page[-1].seq, self._count + len(writes)
+            yield from copy.datastore.pause()
+        if self._count:
+            host.finish_lost_writes(name)
+            log.error("shard %s: %d writes may be lost; see lost-writes/%s in data_dir", copy.name, self._count, name)
+        self._finished, copy.log.is_pinned, self._env.has_update = name, False, True
 
 
 def _unmerged_writes(entry: Entry, unmerged_from: int) -> list[Write]:

@@ -225,7 +225,13 @@ class Host(Protocol):
         `are_conflicts`: their keys are known to have other writes."""
 
     def save_lost_writes(self, name: str, writes: Sequence[Write], *, is_first: bool) -> None:
-        """Append to a file for the operator, or start it anew. It may raise OSError."""
+        """Append to a file for the operator, or start it anew. After an OSError, nothing has been appended."""
+
+    def has_begun_lost_writes(self, name: str) -> bool:
+        """Whether the unfinished file exists. An operator may have deleted it to free space."""
+
+    def finish_lost_writes(self, name: str) -> None:
+        """Give the file its final name, durably. It may raise OSError."""
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         """Handle keys of other shards that a script has written to this node's datastore."""

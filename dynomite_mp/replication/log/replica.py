@@ -51,6 +51,7 @@ from dynomite_mp.replication.log.election import (
     fencing_epoch,
     has_only_whole_log,
     highest_commit,
+    is_detached,
     is_new,
     may_join,
     may_repeat_epoch,
@@ -65,7 +66,7 @@ from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.jobs import Jobs
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.lost_writes import save_lost_writes
+from dynomite_mp.replication.log.lost_writes import LostWrites
 from dynomite_mp.replication.log.missing_entries import MissingEntries
 from dynomite_mp.replication.log.shards import Shard, has_generation
 
@@ -95,6 +96,7 @@ class Replica(Jobs):
         self._copier = Copier(env, shard, self.copy, self.source)
         copy.before_replay = partial(set_aside_spoiled, env, copy)
         self._missing = MissingEntries(env, self.copy)
+        self._lost_writes = LostWrites(env, self.copy)
         self.is_leaving = False
         # A log that a move has prepared starts on all replicas at once. Two candidates would prolong the pause.
         is_prepared = self.copy.ballot.floor == (self.copy.ballot.epoch, 1) and not self.copy.log.last
@@ -434,10 +436,11 @@ class Replica(Jobs):
     def _on_entries(self, sender: str, message: messages.Entries) -> None:
         def apply() -> Job[None]:
             if self.copy.log.detached and self._missing.accepts(sender, message):
-                yield from save_lost_writes(self._env, self.copy)
+                yield from self._lost_writes.before_leading() or ()
             if not self.is_frozen and self._missing.accepts(sender, message):
                 self._set_role(None)  # an isolated leader has no entry of its own yet, since the logs match
                 self._copier.stop()
+                self.copy.log.drop_detached()
                 yield from self._missing.apply(message)
 
         self._tasks.append(apply())
@@ -691,7 +694,7 @@ class Replica(Jobs):
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
-            parts = self.copy, self._copier, self.source
+            parts = self.copy, self._copier, self.source, self._lost_writes
             self._set_role(Follower(self._env, self.shard, *parts, leader, status.term))
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
@@ -797,9 +800,11 @@ class Replica(Jobs):
                 return  # an empty replica would serve as if those keys did not exist
             if any(status.is_open and status.position > START for status in statuses.values()):
                 usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
+            usable = [one for one in usable if limits.is_cache or not is_detached(statuses[one])]
             if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 term = isolated_term(self._host.nonce())
+                self.copy.log.drop_detached()
                 self._set_role(Leader(self._env, self.shard, self.copy, self.source, term))
 
     def _awaits_entries(self, winners: list[str], voters: dict[str, Status]) -> bool:
@@ -830,6 +835,9 @@ class Replica(Jobs):
             return
         self._may_stand_ms = clock.now_ms if self._may_stand_ms is None else self._may_stand_ms
         if clock.now_ms >= max(self._yields_ms, self._may_stand_ms + better * 2 * clock.period_ms):
+            if job := self._lost_writes.before_leading():
+                self._tasks += [] if self._tasks else [job]
+                return
             epoch = fencing_epoch(self.shard, me, highest, self._host.nonce()) if is_fencing else highest + 1
             self._stand(epoch, is_fencing)
 
@@ -863,7 +871,8 @@ class Replica(Jobs):
             if outcome is Verdict.UNCLEAN:
                 self._host.count("log_unclean_elections")
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
-                commit = highest_commit(self.shard, {**votes, me: own})
+                end = max(own.logged, self.copy.ballot.floor if self.copy.has_position else START)  # of a dropped log
+                commit = highest_commit(self.shard, {**votes, me: own._replace(logged=end)})
                 is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
                 is_behind |= own.remains == Remains.PART
                 if is_behind and not self._env.limits.is_cache:
@@ -880,8 +889,7 @@ class Replica(Jobs):
             log.info("shard %s: this node is the leader of epoch %d", self.shard.name, epoch)
             self._host.count("log_elections")
             self._campaign = None
-            if self.copy.contents is Contents.LOST and not self._env.limits.is_cache:  # it starts its log anew
-                self._tasks.append(save_lost_writes(self._env, self.copy))
+            self.copy.log.drop_detached()
             parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             logged = own._replace(position=self.copy.log.position_at(self.copy.log.last))  # an empty cache goes by that

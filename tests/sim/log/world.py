@@ -197,7 +197,7 @@ class Machine:
         self.member = member
         self.datacenter = datacenter_of(member)
         self.store = Store()
-        self.disks, self.lost_writes = {}, {}
+        self.disks, self.lost_writes, self._unfinished = {}, {}, {}
         self.node = None
         self.clock_offset_us = 0
         self.has_crashed = False
@@ -462,7 +462,13 @@ class Machine:
         self.world.counts.update((name, command) for _, _, _, command, _, _ in writes)
 
     def save_lost_writes(self, name, writes, *, is_first):
-        self.lost_writes[name] = ([] if is_first else self.lost_writes[name]) + list(writes)
+        self._unfinished[name] = ([] if is_first else self._unfinished[name]) + list(writes)
+
+    def has_begun_lost_writes(self, name):
+        return name in self._unfinished
+
+    def finish_lost_writes(self, name):
+        self.lost_writes[name] = self._unfinished.pop(name)
 
     def on_strays(self, keys):
         raise AssertionError(f"no script writes {keys}")

@@ -33,7 +33,7 @@ from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_direct
 from dynomite_mp.workers.io.log.host import LogHost
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import node_id_of, replica_rows
-from dynomite_mp.workers.io.log.set_aside import append_writes, save_lost
+from dynomite_mp.workers.io.log.set_aside import append_writes, finish_lost, save_lost, unfinished_path
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links.peer_link import PeerLink
@@ -427,6 +427,12 @@ class LogService(LogHost):
 
     def save_lost_writes(self, name: str, writes: Sequence[Write], *, is_first: bool) -> None:
         save_lost(self._context.data_dir, name, map(self.commands.for_client, writes), is_first=is_first)
+
+    def has_begun_lost_writes(self, name: str) -> bool:
+        return unfinished_path(self._context.data_dir, name).exists()
+
+    def finish_lost_writes(self, name: str) -> None:
+        finish_lost(self._context.data_dir, name)
 
     def on_strays(self, keys: Sequence[bytes]) -> None:
         config = self._context.config

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from dynomite_mp.atomic_file import sync_directory, sync_file
 from dynomite_mp.ipc.bulletin import SET_ASIDE, RecoveryRow
 
 NAME: Final = "set-aside"
@@ -17,25 +18,40 @@ LOST: Final = "lost-writes"
 
 def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False) -> None:
     """Raises OSError, so that the outbox keeps writes for which the disk has no room."""
-    path = data_dir / (CONFLICTS if are_conflicts else NAME)
+    _append(data_dir / (CONFLICTS if are_conflicts else NAME), commands)
+
+
+def _append(path: Path, commands: Iterable[bytes], *, is_synced: bool = False) -> None:
     path.touch(0o600)
     size_bytes = path.stat().st_size
     try:
         with path.open("ab") as file:
             file.writelines(commands)
+            if is_synced:
+                file.flush()
+                sync_file(file.fileno())
     except OSError:
         os.truncate(path, size_bytes)
         raise
 
 
+def unfinished_path(data_dir: Path, name: str) -> Path:
+    return data_dir / LOST / f"{name}.part"
+
+
 def save_lost(data_dir: Path, name: str, commands: Iterable[bytes], *, is_first: bool) -> None:
     """Raise OSError, so that the log keeps entries for which the disk has no room."""
-    path = data_dir / LOST / name
-    path.parent.mkdir(0o700, exist_ok=True)
-    with path.open("wb" if is_first else "ab") as file:
-        file.writelines(commands)
-        file.flush()
-        os.fsync(file.fileno())
+    path = unfinished_path(data_dir, name)
+    if is_first:
+        path.parent.mkdir(0o700, exist_ok=True)
+        path.unlink(missing_ok=True)
+    _append(path, commands, is_synced=True)
+
+
+def finish_lost(data_dir: Path, name: str) -> None:
+    unfinished_path(data_dir, name).replace(data_dir / LOST / name)
+    sync_directory(data_dir / LOST)
+    sync_directory(data_dir)
 
 
 def set_aside_rows(data_dir: Path) -> tuple[RecoveryRow, ...]:

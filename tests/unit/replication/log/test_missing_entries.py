@@ -190,16 +190,37 @@ def test_a_log_outlasts_a_snapshot_that_cannot_replay_it(starts):
     assert not reports_loss(machines) and not any(map(saved_keys, machines))
 
 
-def test_an_isolated_leader_saves_the_log_that_it_cannot_replay():
+def test_no_write_at_dc_one_replaces_the_last_log():
     world, machines = outdated_majority()
+    machines[1].store, machines[1].disks, machines[0].has_crashed = Store(), {}, True
     machines[0].start()
     world.run(3)
-    assert ask(machines[0], "INCR", "count", level="DC_ONE") == 1
-    assert saved_keys(machines[0]) == [b"k"]
+    assert "nothing was executed" in ask(machines[0], "INCR", "count", level="DC_ONE").text
+    assert replica_of(machines[0]).diagnosis().waits_for
     for machine in machines[1:]:
         machine.start()
     settle(world)
-    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"older", b"1")] * 3
+    assert [(stored(one, "k"), stored(one, "count")) for one in machines] == [(b"older", None)] * 3
+
+
+def test_a_candidate_without_room_uses_no_epochs_and_resumes_its_file(monkeypatch):
+    def save_one_page(name, writes, *, is_first):
+        if not is_first:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        begun.append(name)
+        save(name, writes, is_first=True)
+
+    world, machines = emptied_majority(*[("APPEND", "large", "x" * 5000)] * 100)
+    save, begun, elections = machines[0].save_lost_writes, [], world.counts["log_elections"]
+    for machine in machines[1:]:
+        machine.store, machine.disks = Store(), {}
+    with monkeypatch.context() as patch:
+        patch.setattr(machines[0], "save_lost_writes", save_one_page)
+        world.start()
+        world.run(10)
+    assert (len(begun), world.counts["log_elections"], saved_keys(machines[0])) == (1, elections, [])
+    settle(world)
+    assert saved_keys(machines[0]) == [b"k", *[b"large"] * 100, b"k"]
 
 
 @pytest.mark.parametrize("fault", [outdated_majority, emptied_majority])
