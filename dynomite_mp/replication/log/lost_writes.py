@@ -11,7 +11,7 @@ import logging
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import COMMAND, EPOCH, EXPECT, FIRST_SEQ, KIND, SOURCE, WRITES, Entry, Write
-from dynomite_mp.protocol.log.messages import Contents, LogInfo
+from dynomite_mp.protocol.log.messages import Contents, LogInfo, Role, role_of
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import NEVER_EARLY
@@ -32,26 +32,34 @@ class LostWrites:
         self._copy = copy
         self._name = self._finished = ""  # the last file that it has begun, and the last whole one
         self._through = self._count = 0  # the last entry in that file, and the number of its writes
+        self._saved_term = 0  # of the last entry, when it last saved its whole log
 
     def before_following(self, leader: LogInfo) -> Job[None] | None:
         """Return the job that must end before the log is matched with the leader's, if there is one."""
         whole = self._copy.log.detached or self._copy.log
         is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
         may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes
-        return self._job(whole.common(leader.terms, leader.last)) if may_lose else None
+        return self._job(whole.common(leader.terms, leader.last), hands_over=True) if may_lose else None
 
     def before_leading(self) -> Job[None] | None:
         """Return the job that must end before the replica stands for election, because it would drop its log. A winner
         whose disk has no room for the file would use up epochs."""
-        return self._job(0) if self._copy.log.detached or self._copy.contents is Contents.LOST else None
+        copy = self._copy
+        # The datastore has the writes that an isolated leader has made since its file, and they may never stop.
+        is_saved = role_of(copy.log.term) is Role.ISOLATED_LEADER and copy.log.term == self._saved_term
+        is_due = copy.log.detached or (copy.contents is Contents.LOST and not is_saved)
+        return self._job(0, hands_over=False) if is_due else None
 
-    def _job(self, after: int) -> Job[None] | None:
+    def _job(self, after: int, *, hands_over: bool) -> Job[None] | None:
         whole = self._copy.log.detached or self._copy.log
-        first, (term, last) = max(after + 1, whole.first), whole.position_at(whole.last)
-        name = f"{self._copy.name}-{term}-{first}-{last}"
-        return None if first > last or name == self._finished or self._env.limits.is_cache else self._save(name, after)
+        epoch, elected_last = whole.position_at(whole.last)
+        first, last = max(after + 1, whole.first), elected_last if hands_over else whole.last
+        name = f"{self._copy.name}-{epoch}-{first}-{last}"
+        if first > last or name == self._finished or self._env.limits.is_cache:
+            return None
+        return self._save(name, after, self._copy.ballot.unmerged_from if hands_over else 0)
 
-    def _save(self, name: str, after: int) -> Job[None]:
+    def _save(self, name: str, after: int, unmerged_from: int) -> Job[None]:
         """Begin or resume the file."""
         copy, host = self._copy, self._env.host
         if name == self._finished:
@@ -60,7 +68,7 @@ class LostWrites:
             self._name, self._through, self._count = name, after, 0
         copy.log.is_pinned = True
         for page in (copy.log.detached or copy.log).peeked_pages(self._through):
-            if writes := [write for entry in page for write in _unmerged_writes(entry, copy.ballot.unmerged_from)]:
+            if writes := [write for entry in page for write in _unmerged_writes(entry, unmerged_from)]:
                 host.save_lost_writes(name, writes, is_first=not self._count)
                 self._through, self._count = page[-1].seq, self._count + len(writes)
             yield from copy.datastore.pause()
@@ -68,6 +76,7 @@ class LostWrites:
             host.finish_lost_writes(name)
             log.error("shard %s: %d writes may be lost; see lost-writes/%s in data_dir", copy.name, self._count, name)
         self._finished, copy.log.is_pinned, self._env.has_update = name, False, True
+        self._saved_term = 0 if after or unmerged_from else copy.log.term
 
 
 def _unmerged_writes(entry: Entry, unmerged_from: int) -> list[Write]:

@@ -874,7 +874,7 @@ class Replica(Jobs):
                 end = max(own.logged, self.copy.ballot.floor if self.copy.has_position else START)  # of a dropped log
                 commit = highest_commit(self.shard, {**votes, me: own._replace(logged=end)})
                 is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
-                is_behind |= own.remains == Remains.PART
+                is_behind |= own.remains == Remains.PART or bool(own.remains and own.unmerged)  # it could not replay
                 if is_behind and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):

@@ -249,3 +249,25 @@ def test_a_full_disk_removes_no_entry_that_is_being_saved(monkeypatch):
         world.run(5)
     settle(world)
     assert saved_keys(machines[0]) == [b"large"] * 20 + [b"k"]
+
+
+def test_a_winner_reports_and_saves_the_unmerged_writes_that_it_cannot_replay():
+    world = started()
+    machines = survivor, *others = leader_first(world)
+    ask(survivor, "SET", "k", "old", level="DC_QUORUM")
+    world.run(1)
+    snapshot = survivor.store.snapshot()
+    for _ in range(2):
+        ask(survivor, "APPEND", "k", "er", level="DC_QUORUM")
+    log = replica_of(survivor).copy.log
+    log.trim(log.last, 0, 1 << 30)
+    for machine in others:
+        machine.kill()
+        machine.store, machine.disks = Store(), {}
+    world.run(3)
+    assert ask(survivor, "INCR", "count", level="DC_ONE") == 1
+    survivor.kill()
+    survivor.store.keys = snapshot
+    world.start()
+    settle(world)
+    assert reports_loss(machines) and saved_keys(survivor) == [b"k", b"count"]
