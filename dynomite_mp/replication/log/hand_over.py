@@ -6,6 +6,9 @@
     4. all its keys, if its datastore predates the log
     5. all its keys, if it cannot tell which ones it has written; the leader sets those aside that differ from its own
 
+A replica without a position merges no whole value, because its values may be older than its entries. The leader sets
+those values aside, and the replica sets aside the writes that the leader could not merge.
+
 A whole value is set aside if it may have the effect of an uncommitted quorum write. A merge could otherwise keep a
 part of that transaction. memcached has no transactions, so its items are merged.
 
@@ -32,6 +35,7 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
     COMMAND,
+    EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -48,11 +52,21 @@ from dynomite_mp.protocol.log.entries import (
     kept_in,
     unpack,
 )
-from dynomite_mp.protocol.log.messages import AT_ANY, MERGE, MERGE_OPERATIONS, VALUES, LogInfo, Replies
+from dynomite_mp.protocol.log.messages import (
+    AT_ANY,
+    MERGE,
+    MERGE_OPERATIONS,
+    VALUES,
+    Contents,
+    LogInfo,
+    Remains,
+    Replies,
+)
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Values
 from dynomite_mp.replication.log.renewals import SentLifetimes
@@ -77,6 +91,8 @@ DROPS_COPIED: Final = (
 
 def has_lost_entries(copy: LocalCopy, fork: int) -> bool:
     """Tell whether the datastore has early replies' writes whose entries a damaged log has lost."""
+    if copy.contents is Contents.LOST and copy.remains is not Remains.PART:  # no position tells where the log ended
+        return bool(copy.ballot.unmerged_from) and copy.log.was_damaged and not copy.ballot.remembers
     since = copy.dirty.get(ALL_KEYS, 0)
     return 0 < copy.ballot.unmerged_from <= since and since > fork and not copy.ballot.remembers
 
@@ -180,7 +196,7 @@ class HandOver:
 
     def _doubt_all_keys(self) -> None:
         copy, env = self._copy, self._env
-        if copy.has_position and self._sets_aside:
+        if self._sets_aside:
             self._doubtful_cursor = 0
             if not env.limits.is_cache:
                 copy.promise(has_lost_writes=True)  # no value shows a deletion
@@ -218,12 +234,18 @@ class HandOver:
 
     def _merged(self, pending: Pending, reply: bytes | None) -> None:
         self._flying_bytes -= pending.size_bytes
-        if self._copy.has_position:  # else the datastore does not have the whole values
-            operations = pending.payload[MERGE_OPERATIONS]
-            unknown = (key for operation in operations for write in operation[WRITES] for key in write[KEYS])
-            self._wanted |= dict.fromkeys(keys := list(unknown if reply is None else unpack(reply)))
+        writes = (write for operation in pending.payload[MERGE_OPERATIONS] for write in operation[WRITES])
+        keys = [key for write in writes for key in write[KEYS]] if reply is None else list(unpack(reply))
+        if self._copy.has_position:
+            self._wanted |= dict.fromkeys(keys)
             rows = self._copy.log.changes.get(keys) if self._has_gap and self._sets_aside else {}
             self._uncommitted.update(key for key, row in rows.items() if row.quorum_seq > self._fork)
+        elif self._sets_aside and reply is None:
+            self._doubtful += keys
+        elif self._sets_aside and (wanted := set(keys)):
+            commands = (one for one in writes if one[COMMAND] and one[KIND] != EXPECT)
+            if unmerged := [one for one in commands if not wanted.isdisjoint(one[KEYS])]:
+                set_aside(unmerged, self._env)
 
     def _stored(self, pending: Pending, reply: bytes | None) -> None:
         """Handle the leader's reply to a page of keys. This replica will delete the keys that the leader is missing, so
@@ -304,6 +326,7 @@ class HandOver:
                 self._note_replacements(operations)
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
+                    self._doubtful += written if self._sets_aside and not self._copy.has_position else ()
                     continue
                 operations = self._lifetimes.without_replaced(operations, entry.seq)
                 lifetimes = self._lifetimes.of(written, entry.seq)

@@ -39,7 +39,11 @@ class LostWrites:
         whole = self._copy.log.detached or self._copy.log
         is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
         may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes
-        return self._job(whole.common(leader.terms, leader.last), hands_over=True) if may_lose else None
+        fork = whole.common(leader.terms, leader.last)
+        # A leader that has started its log anew keeps its terms, but may have neither their entries nor their writes.
+        starts = (first for term, first in leader.terms if role_of(term) is Role.ISOLATED_LEADER)
+        is_anew = leader.has_lost_writes and any(fork < first < leader.first for first in starts)
+        return self._job(0 if is_anew and not self._copy.has_position else fork, hands_over=True) if may_lose else None
 
     def before_leading(self) -> Job[None] | None:
         """Return the job that must end before the replica stands for election, because it would drop its log. A winner

@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.datastore.interface import FUNCTIONS
 from dynomite_mp.protocol.log.entries import KEYS
-from tests.sim.log.runs import ask, send, settle, started
+from tests.sim.log.runs import ask, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
 
@@ -271,3 +271,39 @@ def test_a_winner_reports_and_saves_the_unmerged_writes_that_it_cannot_replay():
     world.start()
     settle(world)
     assert reports_loss(machines) and saved_keys(survivor) == [b"k", b"count"]
+
+
+def test_followers_save_the_entries_that_an_empty_winner_no_longer_has():
+    world = started()
+    machines = leader_first(world)
+    for key in "ab":
+        ask(machines[0], "SET", key, "v", level="DC_QUORUM")
+    world.run(1)
+    for machine in machines:
+        log = replica_of(machine).copy.log
+        log.trim(0 if machine is machines[2] else log.last, 0, 1 << 30)
+        machine.kill()
+        machine.store = Store()
+    world.start()
+    settle(world)
+    assert saved_keys(machines[2]) == [b"a", b"b"]
+
+
+def test_a_replica_without_a_position_sets_aside_the_values_whose_entries_it_has_dropped():
+    world = started()
+    machines = *majority, alone = leader_first(world)
+    heal = partition(world, [alone.member], [one.member for one in majority])
+    world.run(3)
+    assert ask(alone, "INCR", "early", level="DC_ONE") == 1
+    snapshot = alone.store.snapshot()
+    for key in ("dropped", "late"):
+        assert ask(alone, "INCR", key, level="DC_ONE") == 1
+    log = replica_of(alone).copy.log
+    log.trim(log.last, 0, 1 << 30)
+    alone.kill()
+    alone.store.keys = snapshot
+    alone.start()
+    heal()
+    settle(world)
+    assert reports_loss(machines) and stored(alone, "late") == b"1"
+    assert any(one[0] == "set aside" and b"early" in one[1] for one in world.counts)
