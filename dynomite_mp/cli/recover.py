@@ -167,6 +167,6 @@ def state_text(state: Document) -> str:
         found.append(f"declared lost: {', '.join(state['declared_lost'])}")
     if state["lost_writes"]:
         found.append(f"{', '.join(state['lost_writes'])}: an election has lost writes; see --accept-loss")
-        found.append("  look for them in the folder lost-writes of each replica's data_dir")
+        found.append("  a merge can lose writes too; look for lost-writes and set-aside in each replica's data_dir")
     found += [SET_ASIDE.format(node=node, path=path) for node, path in state.get("set_aside", {}).items()]
     return "\n".join(found)

@@ -64,7 +64,7 @@ class Follower:
         self._question = env.host.nonce()  # 0 once it has been answered
         self._asked_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
-        self._has_handed_over = False
+        self._has_handed_over = self._has_skipped = False
         self._has_keys: bool | None = None  # known just before a sync
         self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
@@ -226,7 +226,8 @@ class Follower:
         fork = copy.log.common(log_info.terms, log_info.last)
         if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
-        if job := self._lost_writes.before_following(log_info):
+        self._has_skipped |= self._hand_over is not None and self._hand_over.has_skipped
+        if job := self._lost_writes.before_following(log_info, hands_over=not self._has_skipped):
             return job
         copy.log.drop_detached()
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty

@@ -7,7 +7,7 @@
     5. all its keys, if it cannot tell which ones it has written; the leader sets those aside that differ from its own
 
 A replica without a position merges no whole value, because its values may be older than its entries. The leader sets
-those values aside, and the replica sets aside the writes that the leader could not merge.
+those values aside, and the replica reports a loss and saves its entries (lost_writes.py).
 
 A whole value is set aside if it may have the effect of an uncommitted quorum write. A merge could otherwise keep a
 part of that transaction. memcached has no transactions, so its items are merged.
@@ -17,7 +17,7 @@ interrupted can start again, with any leader, and merges each entry once.
 
 That origin proves nothing in a copy of the files. The original may have used later numbers, and the leader may have
 forgotten the origin. So a copy takes a new origin, and sends its old entries only if the leader's log can show which
-of them are merged. If only the leader's table of changed keys reaches back, it sends whole values. Else it drops them.
+of them are merged. If only the leader's table of changed keys reaches back, it sends whole values. Else it saves them.
 
 A cache skips the writes before its last flush, except those of a delayed flush's item. That item travels only in its
 last state, because the leader would carry out an overdue flush that a later entry replaces.
@@ -26,7 +26,7 @@ The leader reads every deadline by its own clock. So the time that a memcached i
 """
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -35,7 +35,6 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
     COMMAND,
-    EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -66,7 +65,6 @@ from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Values
 from dynomite_mp.replication.log.renewals import SentLifetimes
@@ -84,7 +82,7 @@ KEYS_AT_ONCE: Final = 100
 COMPARED_AT_ONCE: Final = 500
 NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
 DROPS_COPIED: Final = (
-    "shard %s: the copied files have %d entries that were answered without a majority. They are dropped, because the "
+    "shard %s: the copied files have %d entries that were answered without a majority. They are skipped, because the "
     "leader may have merged them already"
 )
 
@@ -124,7 +122,8 @@ class HandOver:
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
         term, seq = ballot.copied
         self._unsure_through = copy.log.common([(term, seq)], seq) if fork + 1 < log_info.first else 0
-        if after < self._unsure_through and fork < known_after:
+        self.has_skipped = after < self._unsure_through and fork < known_after  # writes that its log has
+        if self.has_skipped:
             env.host.count("log_incomplete_merges")
             log.warning(DROPS_COPIED, shard.name, self._unsure_through - after)
             after = self._unsure_through
@@ -153,6 +152,7 @@ class HandOver:
         self._doubtful_cursor: int | None = None
         self._uncommitted: set[bytes] = set()  # keys of quorum writes that the leader's log does not have
         self._doubtful: list[bytes] = []  # to be compared, and not yet sent
+        self._doubted: set[bytes] = set()
         if not self._is_following and has_lost_entries(copy, fork):
             env.host.count("log_incomplete_merges")
             self._doubt_all_keys()
@@ -240,12 +240,18 @@ class HandOver:
             self._wanted |= dict.fromkeys(keys)
             rows = self._copy.log.changes.get(keys) if self._has_gap and self._sets_aside else {}
             self._uncommitted.update(key for key, row in rows.items() if row.quorum_seq > self._fork)
-        elif self._sets_aside and reply is None:
-            self._doubtful += keys
-        elif self._sets_aside and (wanted := set(keys)):
-            commands = (one for one in writes if one[COMMAND] and one[KIND] != EXPECT)
-            if unmerged := [one for one in commands if not wanted.isdisjoint(one[KEYS])]:
-                set_aside(unmerged, self._env)
+        else:
+            self._doubt(keys)
+
+    def _doubt(self, keys: Collection[bytes]) -> None:
+        """Report keys that need their whole values, which a replica without a position may not have."""
+        if keys and self._sets_aside:
+            self._doubtful += [key for key in dict.fromkeys(keys) if key not in self._doubted]
+            self._env.host.count("log_incomplete_merges", not self._doubted)
+            self._doubted.update(keys)
+            self.has_skipped = True
+            if not self._env.limits.is_cache:
+                self._copy.promise(has_lost_writes=True)
 
     def _stored(self, pending: Pending, reply: bytes | None) -> None:
         """Handle the leader's reply to a page of keys. This replica will delete the keys that the leader is missing, so
@@ -326,7 +332,7 @@ class HandOver:
                 self._note_replacements(operations)
                 if entry.seq <= self._unsure_through:
                     self._wanted |= dict.fromkeys(written if self._copy.has_position else ())
-                    self._doubtful += written if self._sets_aside and not self._copy.has_position else ()
+                    self._doubt(() if self._copy.has_position else written)
                     continue
                 operations = self._lifetimes.without_replaced(operations, entry.seq)
                 lifetimes = self._lifetimes.of(written, entry.seq)

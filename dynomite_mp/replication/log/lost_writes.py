@@ -34,16 +34,18 @@ class LostWrites:
         self._through = self._count = 0  # the last entry in that file, and the number of its writes
         self._saved_term = 0  # of the last entry, when it last saved its whole log
 
-    def before_following(self, leader: LogInfo) -> Job[None] | None:
-        """Return the job that must end before the log is matched with the leader's, if there is one."""
+    def before_following(self, leader: LogInfo, *, hands_over: bool) -> Job[None] | None:
+        """Return the job that must end before the log is matched with the leader's, if there is one.
+        `hands_over`: the hand-over has skipped none of the unmerged writes."""
         whole = self._copy.log.detached or self._copy.log
         is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
-        may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes
+        may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes or not hands_over
         fork = whole.common(leader.terms, leader.last)
         # A leader that has started its log anew keeps its terms, but may have neither their entries nor their writes.
         starts = (first for term, first in leader.terms if role_of(term) is Role.ISOLATED_LEADER)
         is_anew = leader.has_lost_writes and any(fork < first < leader.first for first in starts)
-        return self._job(0 if is_anew and not self._copy.has_position else fork, hands_over=True) if may_lose else None
+        after = 0 if is_anew and not self._copy.has_position else fork
+        return self._job(after, hands_over=hands_over) if may_lose else None
 
     def before_leading(self) -> Job[None] | None:
         """Return the job that must end before the replica stands for election, because it would drop its log. A winner
@@ -58,10 +60,11 @@ class LostWrites:
         whole = self._copy.log.detached or self._copy.log
         epoch, elected_last = whole.position_at(whole.last)
         first, last = max(after + 1, whole.first), elected_last if hands_over else whole.last
-        name = f"{self._copy.name}-{epoch}-{first}-{last}"
+        unmerged_from = self._copy.ballot.unmerged_from
+        name = f"{self._copy.name}-{epoch}-{first}-{last}{'-unmerged' if unmerged_from and not hands_over else ''}"
         if first > last or name == self._finished or self._env.limits.is_cache:
             return None
-        return self._save(name, after, self._copy.ballot.unmerged_from if hands_over else 0)
+        return self._save(name, after, unmerged_from if hands_over else 0)
 
     def _save(self, name: str, after: int, unmerged_from: int) -> Job[None]:
         """Begin or resume the file."""

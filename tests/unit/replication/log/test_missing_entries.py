@@ -307,3 +307,26 @@ def test_a_replica_without_a_position_sets_aside_the_values_whose_entries_it_has
     settle(world)
     assert reports_loss(machines) and stored(alone, "late") == b"1"
     assert any(one[0] == "set aside" and b"early" in one[1] for one in world.counts)
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_an_emptied_replica_saves_its_writes_if_a_merge_needs_whole_values(is_copy):
+    world = started()
+    machines = *majority, alone = leader_first(world)
+    heal = partition(world, [alone.member], [one.member for one in majority])
+    world.run(3)
+    assert ask(alone, "INCR", "a", level="DC_ONE") == 1
+    assert ask(alone, "RENAME", "a", "b", level="DC_ONE") == b"OK"
+    alone.kill()
+    alone.store = Store()
+    if is_copy:
+        alone.restore(alone.files())
+        for _ in range(3):
+            ask(majority[0], "INCR", "other", level="DC_QUORUM")
+        log = replica_of(majority[0]).copy.log
+        assert log.index(log.last)
+        log._records.trim(log.last, 0, 1 << 30)
+    alone.start()
+    heal()
+    settle(world)
+    assert reports_loss(machines) and saved_keys(alone) == [b"a", b"a"]
