@@ -362,6 +362,7 @@ class Source:
         self._copy = copy
         self.fetches: dict[str, Fetch] = {}
         self.suppliers: Suppliers | None = None  # of a leader whose keys may have expired early, once it knows them
+        self.may_have_changed: Callable[[], Job[bool]] | None = None  # see strays.py
         self._reading = 0
         self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
@@ -485,6 +486,8 @@ class Source:
             values = values._replace(is_void=True)
         yield from copy.datastore.verify()
         yield from copy.read_datastore_clock(env.limits.skew_ms, is_repeated=True)
+        if self.may_have_changed and (yield from self.may_have_changed()):
+            return None
         has_jumped = jumps != env.clock_jumps or copy.expires_early > was_early
         is_mixed = copy.contents is Contents.MIXED
         return None if has_jumped else values._replace(clock_ms=env.wall_ms(), is_mixed=is_mixed)

@@ -15,6 +15,8 @@ cdef class Jobs:
     cdef Leader _as_leader
     cdef Follower _as_follower
     cdef public object _host, shard, _job, _tasks
+    cdef public list siblings
+    cdef public dict began_at
     cdef public bint is_resting, is_frozen, _is_connected, _is_open
     cdef public double _job_ms, _open_ms, _check_ms
     cdef Py_ssize_t _job_commands

@@ -34,6 +34,21 @@ class Jobs:
         self._job_commands = 0  # see BeforeMany
         self._job_ms = self._open_ms = self._check_ms = 0.0
         self._tasks: deque[Job[None]] = deque()
+        self.siblings: list[Jobs] = []  # the other replicas in this datastore; see strays.py
+        self.began_at: dict[Jobs, int] = {}  # the ends of their logs when the job began, if it is a leader's
+
+    @property
+    def is_open(self) -> bool:
+        return self._is_open
+
+    @property
+    def job(self) -> Job[None] | None:
+        return self._job
+
+    @property
+    def leading_job(self) -> Job[None] | None:
+        """The running job, if it may execute a script beside other replicas."""
+        return self._job if self.began_at else None
 
     @property
     def role(self) -> Leader | Follower | None:
@@ -48,6 +63,9 @@ class Jobs:
     def is_busy(self) -> bool:
         """Whether it needs ticks every few milliseconds."""
         return self._as_follower is None and (self._as_leader is None or self._as_leader.is_busy)
+
+    def is_queued(self, job: Job[None] | None) -> bool:
+        return job in self._tasks
 
     def on_message(self, sender: str, message: Any) -> None:
         kind, leader, follower = type(message), self._as_leader, self._as_follower
@@ -93,6 +111,8 @@ class Jobs:
             if self._job is None:
                 return
             self._job_ms, self._job_commands = now_ms, 0
+            if self.siblings:
+                self.began_at = {} if self._as_leader is None else {one: one.copy.log.last for one in self.siblings}
             self._step(None)
 
     def _job_of_role(self) -> Job[None] | None:

@@ -69,6 +69,7 @@ class LogNode:
         self.replicas = {shard.name: Replica(env, shard, has_crashed) for shard in shards if me in shard.members}
         for replica in self.replicas.values():
             replica.copy.other_shards = {shard.name for shard in shards} - self.replicas.keys()
+            replica.siblings = [one for one in self.replicas.values() if one is not replica]
         self.outboxes = Outboxes()
         others = [Coordinator(env, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
         self.coordinators = [

@@ -69,6 +69,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites
 from dynomite_mp.replication.log.missing_entries import MissingEntries
 from dynomite_mp.replication.log.shards import Shard, has_generation
+from dynomite_mp.replication.log.strays import Strays
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -93,6 +94,8 @@ class Replica(Jobs):
         copy = LocalCopy(shard.name, host.datastore(shard), disk, origins_most, has_crashed)
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
+        self.strays = Strays(self)
+        self.source.may_have_changed = self.strays.may_have_changed_values
         self._copier = Copier(env, shard, self.copy, self.source)
         copy.before_replay = partial(set_aside_spoiled, env, copy)
         self._missing = MissingEntries(env, self.copy)
@@ -326,11 +329,10 @@ class Replica(Jobs):
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
-        self._is_open, self._trouble, self._check_ms = True, "", self._env.now_ms
         strays = copy.datastore.take_strays()
         if strays and copy.has_position and (copy.dirty or not self._has_opened):  # else it has seen the script's reply
             self._host.on_strays(strays)
-        self._has_opened = True
+        self._is_open, self._has_opened, self._trouble, self._check_ms = True, True, "", self._env.now_ms
 
     def _check(self) -> Job[None]:
         """Notice that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""

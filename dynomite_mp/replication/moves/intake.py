@@ -96,6 +96,7 @@ class Intake:
         self._record = new_record(host)
         self._sources = self._find_sources(failures)
         self._has_begun = False
+        self._jobs: set[Job[None]] = set()  # see Transfer.forget_links
         self._leftovers = 0  # the cursor of their deletion
         self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # DUMP may take long
         self._clock_ms = 0  # its highest reading
@@ -165,6 +166,13 @@ class Intake:
             keys = source.transfer.reload(keys)
         return keys
 
+    def _forget_links(self) -> None:
+        jobs = {one.job for one in self._host.log.replicas.values() if one.job} if self._host.log else set()
+        if jobs.isdisjoint(self._jobs):
+            self._jobs = jobs
+            for source in self._sources:
+                source.transfer.forget_links()
+
     def on_answer(self, answer: Pulled | Declined) -> None:
         for source in self._sources:
             if source.pull is None or source.pull.number != answer.number or source.pulled is not None:
@@ -233,6 +241,7 @@ class Intake:
             self._has_begun = True
 
     def _take(self, source: Source, now_ms: float) -> Job[None]:
+        self._forget_links()
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
         skew_ms = 2 * self._limits.skew_ms

@@ -22,6 +22,7 @@ from dynomite_mp.protocol.log.moves import Pull, Pulled
 from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.replication.log.local_copy import EXPIRED
+from dynomite_mp.replication.log.strays import linked_keys, with_results
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.replication.pager import PAGE_KEYS_MOST, Pager, in_transactions
 
@@ -50,6 +51,8 @@ class Transfer:
         self.pager = Pager[Pulled]()
         self._owns = owns
         self._strays: dict[bytes, None] = {}  # written since the last values were sent to the datastore
+        self._linked: list[Sequence[bytes]] = []  # see strays.py
+        self._old_links = 0
         self._scan = scan
         self._cursor: int | None = 0
         self._connection = 0
@@ -69,10 +72,15 @@ class Transfer:
 
     def reload(self, keys: Sequence[bytes]) -> list[bytes]:
         """Copy keys again that a script of this node has written. Return those of other ranges."""
-        own = dict.fromkeys(filter(self._owns, keys))
+        own = with_results(filter(self._owns, keys), self._linked)
         self.dirty |= own
         self._strays |= own
         return [key for key in keys if key not in own]
+
+    def forget_links(self) -> None:
+        """Call this between two answers, once every job of the replicas that ran at the last call has ended."""
+        del self._linked[: self._old_links]
+        self._old_links = len(self._linked)
 
     def pull(self, number: int, *, wants_page: bool) -> Pull:
         pager, keys = self.pager, list(islice(self.dirty, self.pager.page_keys))
@@ -104,6 +112,7 @@ class Transfer:
             raise Interrupted("the log of its source does not continue where the copy is")
         self._connection = pulled.connection
         if entries := [entry for packed in pulled.entries if (entry := self._own_part(store, entry_of(packed)))]:
+            self._linked += linked_keys(entries)
             applied = yield from store.apply(entries, self.dirty, record, self.is_scanning)
             if ALL_KEYS in applied.dirty:
                 raise Interrupted(f"a flush cannot be applied: {applied.refusal}")

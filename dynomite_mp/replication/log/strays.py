@@ -1,0 +1,64 @@
+"""Undoes what a script has written to another shard of the same datastore.
+
+The node learns of such a key only with the script's reply. Until then, the other shard's replica may have read it.
+
+Invariants:
+- a replica reloads the key, and every key that its entries have computed from it since the script's job began;
+- a follower sends values only after the jobs that could have changed them have ended without such a key. A leader need
+  not wait, because it puts its values of those keys into the log.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, WRITES, Entry
+from dynomite_mp.replication.log.jobs import Jobs
+
+CRASHED_ENTRIES: Final = 10_000  # so far back it looks if the script's job was interrupted
+
+
+def linked_keys(entries: Iterable[Entry]) -> list[Sequence[bytes]]:
+    """Return the keys of each write that may compute one key from another."""
+    writes = (write for entry in entries for operation in entry.operations for write in operation[WRITES])
+    return [write[KEYS] for write in writes if len(write[KEYS]) > 1 and write[KIND] != OVERWRITE]
+
+
+def with_results(keys: Iterable[bytes], linked: Iterable[Sequence[bytes]]) -> dict[bytes, None]:
+    found = dict.fromkeys(keys)
+    for group in linked:
+        if not found.keys().isdisjoint(group):
+            found |= dict.fromkeys(group)
+    return found
+
+
+class Strays:
+    def __init__(self, replica: Jobs) -> None:
+        self._replica = replica
+        self._last: Job[None] | None = None
+
+    def reload(self, keys: Sequence[bytes]) -> Job[None]:
+        """Return the job that marks the keys as dirty. Call this before the script's job ends."""
+        replica, last = self._replica, self._replica.copy.log.last
+        starts = [one.began_at[replica] for one in replica.siblings if one.leading_job]
+        is_known = starts and all(one.is_open for one in replica.siblings)
+        self._last = self._mark(keys, min(starts) if is_known else last - CRASHED_ENTRIES)
+        return self._last
+
+    def _mark(self, keys: Iterable[bytes], after: int) -> Job[None]:
+        copy = self._replica.copy
+        copy.mark_dirty(keys, copy.log.last + 1)
+        for page in copy.log.pages(after):
+            copy.mark_dirty(keys := with_results(keys, linked_keys(page)), copy.log.last + 1)
+            yield from copy.datastore.pause()
+        yield from copy.save()
+
+    def may_have_changed_values(self) -> Job[bool]:
+        """Return whether the values that the running job has read must not be sent."""
+        replica = self._replica
+        if replica.leading_job:
+            return False
+        for sibling, job in [(one, one.leading_job) for one in replica.siblings]:
+            while job is not None and sibling.leading_job is job:
+                yield from replica.copy.datastore.pause()
+        return replica.is_queued(self._last)
