@@ -15,7 +15,7 @@ cdef class Jobs:
     cdef Leader _as_leader
     cdef Follower _as_follower
     cdef public object _host, shard, _job, _tasks
-    cdef public list siblings
+    cdef public list siblings, stray_keys
     cdef public dict began_at
     cdef public bint is_resting, is_frozen, _is_connected, _is_open
     cdef public double _job_ms, _open_ms, _check_ms

@@ -35,6 +35,7 @@ class Jobs:
         self._job_ms = self._open_ms = self._check_ms = 0.0
         self._tasks: deque[Job[None]] = deque()
         self.siblings: list[Jobs] = []  # the other replicas in this datastore; see strays.py
+        self.stray_keys: list[bytes] = []  # written by their scripts, and not yet stored as dirty
         self.began_at: dict[Jobs, int] = {}  # the ends of their logs when the job began, if it is a leader's
 
     @property
@@ -64,8 +65,13 @@ class Jobs:
         """Whether it needs ticks every few milliseconds."""
         return self._as_follower is None and (self._as_leader is None or self._as_leader.is_busy)
 
-    def is_queued(self, job: Job[None] | None) -> bool:
-        return job in self._tasks
+    @property
+    def marks_strays(self) -> bool:
+        can_run = self._is_open and not (self.is_resting or self.is_frozen or self.copy.contents is Contents.UNKNOWN)
+        return bool(self.stray_keys) and can_run
+
+    def _awaits_siblings(self) -> bool:
+        return any(one.marks_strays for one in self.siblings)
 
     def on_message(self, sender: str, message: Any) -> None:
         kind, leader, follower = type(message), self._as_leader, self._as_follower
@@ -102,6 +108,10 @@ class Jobs:
                 return
             if not self._is_open:
                 self._job = self._open() if now_ms >= self._open_ms else None
+            elif self.stray_keys and self.marks_strays:
+                self._job = self._mark_strays()
+            elif self.began_at and self._awaits_siblings():
+                return
             elif self._tasks and self.copy.contents is not Contents.UNKNOWN:
                 self._job = self._tasks.popleft()
             else:
@@ -158,6 +168,9 @@ class Jobs:
         self._host.exchange(self.shard, exchange)
 
     # ---- Replica implements these
+
+    def _mark_strays(self) -> Job[None]:
+        raise NotImplementedError
 
     def _open(self) -> Job[None]:
         raise NotImplementedError

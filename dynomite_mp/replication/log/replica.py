@@ -334,6 +334,9 @@ class Replica(Jobs):
             self._host.on_strays(strays)
         self._is_open, self._has_opened, self._trouble, self._check_ms = True, True, "", self._env.now_ms
 
+    def _mark_strays(self) -> Job[None]:
+        return self.strays.mark()
+
     def _check(self) -> Job[None]:
         """Notice that an operator has emptied the datastore. While the clock is in doubt, it stores its reading."""
         if self.copy.contents is not Contents.UNKNOWN:

@@ -4,6 +4,7 @@ The node learns of such a key only with the script's reply. Until then, the othe
 
 Invariants:
 - a replica reloads the key, and every key that its entries have computed from it since the script's job began;
+- the script's replica starts no job until those keys are stored as dirty, because it would replace its journal;
 - a follower sends values only after the jobs that could have changed them have ended without such a key. A leader need
   not wait, because it puts its values of those keys into the log.
 """
@@ -13,6 +14,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, WRITES, Entry
+from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.log.jobs import Jobs
 
 CRASHED_ENTRIES: Final = 10_000  # so far back it looks if the script's job was interrupted
@@ -35,23 +37,27 @@ def with_results(keys: Iterable[bytes], linked: Iterable[Sequence[bytes]]) -> di
 class Strays:
     def __init__(self, replica: Jobs) -> None:
         self._replica = replica
-        self._last: Job[None] | None = None
+        self._after = 0  # the last entry that cannot have read one of `stray_keys`
 
-    def reload(self, keys: Sequence[bytes]) -> Job[None]:
-        """Return the job that marks the keys as dirty. Call this before the script's job ends."""
+    def reload(self, keys: Sequence[bytes]) -> None:
+        """Make the replica's next job mark the keys as dirty. Call this before the script's job ends."""
         replica, last = self._replica, self._replica.copy.log.last
         starts = [one.began_at[replica] for one in replica.siblings if one.leading_job]
         is_known = starts and all(one.is_open for one in replica.siblings)
-        self._last = self._mark(keys, min(starts) if is_known else last - CRASHED_ENTRIES)
-        return self._last
+        after = min(starts) if is_known else last - CRASHED_ENTRIES
+        self._after = min(after, self._after) if replica.stray_keys else after
+        if replica.copy.contents is not Contents.UNKNOWN:
+            replica.stray_keys += keys
 
-    def _mark(self, keys: Iterable[bytes], after: int) -> Job[None]:
-        copy = self._replica.copy
+    def mark(self) -> Job[None]:
+        replica, copy = self._replica, self._replica.copy
+        keys, count = dict.fromkeys(replica.stray_keys), len(replica.stray_keys)
         copy.mark_dirty(keys, copy.log.last + 1)
-        for page in copy.log.pages(after):
+        for page in copy.log.pages(self._after):
             copy.mark_dirty(keys := with_results(keys, linked_keys(page)), copy.log.last + 1)
             yield from copy.datastore.pause()
         yield from copy.save()
+        del replica.stray_keys[:count]
 
     def may_have_changed_values(self) -> Job[bool]:
         """Return whether the values that the running job has read must not be sent."""
@@ -61,4 +67,4 @@ class Strays:
         for sibling, job in [(one, one.leading_job) for one in replica.siblings]:
             while job is not None and sibling.leading_job is job:
                 yield from replica.copy.datastore.pause()
-        return replica.is_queued(self._last)
+        return bool(replica.stray_keys)

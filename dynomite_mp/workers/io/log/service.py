@@ -438,7 +438,7 @@ class LogService(LogHost):
         config = self._context.config
         owned, others = self._by_replica([key for key in keys if _has_owner(config, key)])
         for replica, own in owned.items():
-            replica.add_task(replica.strays.reload(own))
+            replica.strays.reload(own)
         if unowned := self.node.reload_moving(others):
             next(iter(self.node.replicas.values())).remove(unowned)
 

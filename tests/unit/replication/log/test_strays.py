@@ -9,7 +9,7 @@ from dynomite_mp.protocol.log.entries import MODIFY, Entry
 from dynomite_mp.protocol.log.messages import Fetch
 from dynomite_mp.protocol.log.moves import Pulled
 from dynomite_mp.replication.moves.transfer import Transfer
-from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.runs import ask, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 
 
@@ -34,7 +34,7 @@ def test_a_follower_reloads_what_it_has_computed_from_the_key(has_crashed):
     assert stored(machines[1], "c") == b"stray"
     if has_crashed:
         script.leading_job = None
-    replica.add_task(replica.strays.reload([b"a"]))
+    replica.strays.reload([b"a"])
     world.run(1)
     assert [(stored(one, "a"), stored(one, "c")) for one in machines] == [(None, b"good")] * 3
 
@@ -49,7 +49,7 @@ def test_a_follower_sends_values_only_after_the_script_has_left_them_alone(has_s
     world.run(0.2)
     assert not answers
     if has_strays:
-        replica.add_task(replica.strays.reload([b"a"]))
+        replica.strays.reload([b"a"])
     script.leading_job = None
     world.run(0.2)
     assert [one is None for one in answers] == [has_strays]
@@ -67,3 +67,29 @@ def test_a_future_owner_reloads_what_it_has_computed_from_the_key(jobs, dirty):
     for _ in range(jobs):
         transfer.forget_links()
     assert (transfer.reload([b"a", b"other"]), list(transfer.dirty)) == ([b"other"], dirty)
+
+
+def test_a_lost_connection_does_not_cancel_the_reload():
+    world, machines, replica, _ = during_script()
+    replica.strays.reload([b"a"])
+    replica.pump()
+    assert replica.has_job
+    machines[1].close_store_connections()
+    world.run(1)
+    assert stored(machines[1], "a") == b"good"
+
+
+def test_a_leader_keeps_its_journal_until_the_other_replica_has_stored_the_keys():
+    class Sibling:
+        marks_strays = False
+
+    world = started()
+    leader, sibling = leader_first(world)[0], Sibling()
+    replica_of(leader).siblings, sibling.copy = [sibling], replica_of(leader).copy
+    assert ask(leader, "INCR", "n", level="DC_QUORUM") == 1
+    sibling.marks_strays = True
+    send(leader, (b"INCR", b"n"), "DC_QUORUM", lambda *_: None)
+    world.run(0.2)
+    assert stored(leader, "n") == b"1"
+    sibling.marks_strays = False
+    assert world.run(1, lambda: stored(leader, "n") == b"2")
