@@ -246,6 +246,7 @@ STALLED: Final = "the datastore has not finished a transaction; look there for a
 DATASTORE_CLOCK: Final = "its datastore's clock may differ from this node's; set the clock of that machine"
 UNSYNCED: Final = "acknowledged writes may not be on the disk"  # begins an alert
 LOCKED_OUT: Final = "no client has connected with the new TLS settings"  # begins an alert
+SHARED_STRAYS: Final = "shared_strays"  # a RecoveryRow: the logs of two replicas can write the same key
 MODES_KEY: Final = "fanout"  # as in release 0.3.0
 LOG_ROWS: Final[dict[str, Any]] = {
     "recoveries": RecoveryRow, "homes": HomeRow, "conflict_counts": ConflictCount, "conflicts": ConflictRow,

@@ -12,7 +12,16 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, DATASTORE_CLOCK, LOCKED_OUT, LOSS, REFUSED_VALUE, SET_ASIDE, UNSYNCED
+from dynomite_mp.ipc.bulletin import (
+    CATCHING_UP,
+    DATASTORE_CLOCK,
+    LOCKED_OUT,
+    LOSS,
+    REFUSED_VALUE,
+    SET_ASIDE,
+    SHARED_STRAYS,
+    UNSYNCED,
+)
 from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
@@ -300,6 +309,9 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
         yield Finding(NOTE, "election", text, "Check the application's data. The node's log has the time.")
     if any(row.state == SET_ASIDE for row in report.recoveries):
         yield Finding(WARNING, "election", "has set aside old writes", "Run `dynomite-mp recover`.")
+    if any(row.state == SHARED_STRAYS for row in report.recoveries):
+        text = "has stray_script_keys and several shards, so a script can make the replicas of a key differ"
+        yield Finding(WARNING, "notice", text, "Remove the setting, or give all racks the same tokens.")
     if report.repair and report.repair.state == "failed":
         text = f"its last repair failed: {report.repair.text}"
         yield Finding(NOTE, "repair", text, "Run `dynomite-mp repair` again.")

@@ -290,3 +290,13 @@ def test_replicate_empty_tags_hides_no_keys(nodes):
     wait_for(lambda: not read_stored(owner.directory / "data").has_local_tags, 30)
     node.conf["replicate_empty_tags"] = False
     assert node.restart().call("get", "f({})") == b"local"
+
+
+def test_health_warns_about_stray_script_keys_at_a_node_with_two_shards(nodes):
+    def warnings():
+        lines = both.command("health", "--conf", str(both.conf_path)).stdout.splitlines()
+        return [line for line in lines if "stray_script_keys" in line]
+
+    both, *_ = started(nodes, {"dc1": {"r1": 1, "r2": 2}}, stray_script_keys=True)
+    (warning,) = wait_for(warnings, 60, "the warning")
+    assert f"warning: {address(both)}:" in warning

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynomite_mp.enums import NodeState
-from dynomite_mp.ipc.bulletin import Bulletin, HomeRow
+from dynomite_mp.ipc.bulletin import SHARED_STRAYS, Bulletin, HomeRow, RecoveryRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.replication.log.node import LogNode
@@ -182,10 +182,12 @@ class WorkerLog:
             return bulletin
         service = self._service
         homes = tuple(HomeRow(rule, ", ".join(sorted(names))) for rule, names in service.node.homes().items())
+        shares_strays = self._context.config.stray_script_keys and len(service.node.replicas) > 1
+        strays = (RecoveryRow("", SHARED_STRAYS),) if shares_strays else ()
         return replace(
             bulletin, replicas=service.rows(), datacenters=lag_rows(service.node), homes=homes,
             conflict_counts=service.conflicts.counts(), conflicts=service.conflicts.latest(),
-            recoveries=recovery_rows(service.node) + set_aside_rows(self._context.data_dir),
+            recoveries=recovery_rows(service.node) + set_aside_rows(self._context.data_dir) + strays,
         )  # fmt: skip
 
     def _on_readable(self, is_readable: bool) -> None:
