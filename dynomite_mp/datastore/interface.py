@@ -53,7 +53,7 @@ Job = Generator[Exchange, list[bytes], T]
 
 class StoreOptions(NamedTuple):
     databases: int = 16
-    keeps_strays: bool = False
+    keeps_strays: Callable[[], bool] = bool
     """Scripts may write keys of other shards."""
     user: str | None = None
     password: str | None = None

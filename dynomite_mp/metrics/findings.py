@@ -311,7 +311,7 @@ def _history(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]
         yield Finding(WARNING, "election", "has set aside old writes", "Run `dynomite-mp recover`.")
     if any(row.state == SHARED_STRAYS for row in report.recoveries):
         text = "has stray_script_keys and several shards, so a script can make the replicas of a key differ"
-        yield Finding(WARNING, "notice", text, "Remove the setting, or give all racks the same tokens.")
+        yield Finding(WARNING, "notice", text, "Remove the setting, or give all racks the same tokens. Then repair.")
     if report.repair and report.repair.state == "failed":
         text = f"its last repair failed: {report.repair.text}"
         yield Finding(NOTE, "repair", text, "Run `dynomite-mp repair` again.")

@@ -72,7 +72,7 @@ class RedisStore:
         self._fence = Fence(shard, is_external=options.is_external)
         self._transactions = Transactions(shard, self._own_clock, self._fence)
         self._owns = owns
-        self._logs = (lambda _: True) if options.keeps_strays else owns  # a script's write of that key
+        self._logs = lambda key: owns(key) or options.keeps_strays()  # a script's write of that key
         self._options = options
         self._rights = Rights(options.secret, options.user, options.password)
         self._applier = Applier(self._transactions, self._rights)

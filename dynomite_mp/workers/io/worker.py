@@ -194,7 +194,7 @@ class IoWorker(Worker):
         self._sessions.read_consistency = config.read_consistency
         self._sessions.write_consistency = config.write_consistency
         self._listeners.config = self._dispatcher.context.config = config
-        self._log.set_timeout(config.timeout * self._timeout_factor)
+        self._log.configure(config.timeout * self._timeout_factor, keeps_strays=config.stray_script_keys)
         self._path.configure(
             hash_name=config.hash,
             hash_tag=config.hash_tag,

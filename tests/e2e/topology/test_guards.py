@@ -300,3 +300,18 @@ def test_health_warns_about_stray_script_keys_at_a_node_with_two_shards(nodes):
     both, *_ = started(nodes, {"dc1": {"r1": 1, "r2": 2}}, stray_script_keys=True)
     (warning,) = wait_for(warnings, 60, "the warning")
     assert f"warning: {address(both)}:" in warning
+
+
+def test_a_reload_of_stray_script_keys_reaches_scripts_and_topology_changes(nodes):
+    def is_allowed():
+        return first.call("eval", "for n = 1, 50 do redis.call('set', 'k' .. n, 1) end return 1", 1, "own") == 1
+
+    members = first, *_ = started(nodes, {"dc1": {"r1": 2, "r2": 2}})
+    assert not is_allowed()
+    for node in members:
+        node.conf["stray_script_keys"] = True
+        node.write_conf()
+        assert node.command("reload", "--conf", str(node.conf_path)).returncode == 0
+    wait_for(is_allowed, 30)
+    with pytest.raises(Refused, match="stray_script_keys"):
+        begin(first, remove=members[-1:])

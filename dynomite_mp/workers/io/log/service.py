@@ -69,6 +69,8 @@ def limits_of(config: Config) -> Limits:
 class LogService(LogHost):
     """`on_readable(bool)` hears whether this node's datastore serves the reads of all its shards."""
 
+    keeps_strays = False  # `stray_script_keys`, which a reload can change
+
     def __init__(
         self,
         context: WorkerContext,
@@ -397,7 +399,7 @@ class LogService(LogHost):
         config, store = self._context.config, self._context.datastore
         user, password = (store.user, store.password) if store else (None, None)
         secret, databases = secrets.token_hex(16).encode(), config.copied_databases
-        options = StoreOptions(databases, config.stray_script_keys, user, password, secret, self._has_one_shard)
+        options = StoreOptions(databases, lambda: self.keeps_strays, user, password, secret, self._has_one_shard)
         options = options._replace(clock_ms=self.wall_ms, own_flushes=lambda: self.own_flushes)
         options = options._replace(clock_error_ms=partial(self.clock_error_ms, shard.name))
         options = options._replace(writers=self._context.store_writers)

@@ -49,7 +49,7 @@ class WorkerLog:
         self._service: LogService | None = None
         self._swapped: tuple[Topology, Sequence[PeerLink]] | None = None
         self._state = NodeState.NORMAL
-        self._timeout_ms = context.config.timeout
+        self._timeout_ms, self.keeps_strays = context.config.timeout, context.config.stray_script_keys
         self.is_in_sync = self._is_suspended = False
         self.is_wanted = True  # False if this node never runs the log
         self.preferred: Sequence[str] = ()  # see Limits
@@ -85,7 +85,7 @@ class WorkerLog:
             limits, self.current_keys = limits._replace(current_keys=self.current_keys), ()
             self._service = LogService(self._context, path, topology, limits, self._on_readable)
             self._service.set_state(self._state)
-            self._service.set_timeout(self._timeout_ms)
+            self.configure(self._timeout_ms, keeps_strays=self.keeps_strays)
             self._on_start(self._service)
             if self._context.config.is_on_disk and (store := self._context.datastore):
                 self._notices = self._spawn(
@@ -152,10 +152,11 @@ class WorkerLog:
         if self._service is not None:
             self._service.suspend(is_suspended)
 
-    def set_timeout(self, timeout_ms: int) -> None:
-        self._timeout_ms = timeout_ms
+    def configure(self, timeout_ms: int, *, keeps_strays: bool) -> None:
+        self._timeout_ms, self.keeps_strays = timeout_ms, keeps_strays
         if self._service is not None:
             self._service.set_timeout(timeout_ms)
+            self._service.keeps_strays = keeps_strays
 
     def answer(self, _verb: str, subject: str, reply: Callable[[int, str], object]) -> None:
         """Give the admin process the `positions` of this moment, or the outcome of a forced `election`."""
@@ -182,7 +183,7 @@ class WorkerLog:
             return bulletin
         service = self._service
         homes = tuple(HomeRow(rule, ", ".join(sorted(names))) for rule, names in service.node.homes().items())
-        shares_strays = self._context.config.stray_script_keys and len(service.node.replicas) > 1
+        shares_strays = self.keeps_strays and len(service.node.replicas) > 1
         strays = (RecoveryRow("", SHARED_STRAYS),) if shares_strays else ()
         return replace(
             bulletin, replicas=service.rows(), datacenters=lag_rows(service.node), homes=homes,

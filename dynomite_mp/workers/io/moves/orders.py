@@ -1,6 +1,6 @@
 """The operator's orders about the topology: plan, apply, status, abort and lost. They come from the admin process.
 
-    order --> Survey to every node --> Facts --> replication.moves.review --> the Mover proposes the next map
+order --> Survey to every node --> Facts --> replication.moves.review --> the Mover proposes the next map
 """
 
 import asyncio
@@ -29,9 +29,15 @@ NO_MAJORITY: Final = "most nodes have not agreed in time", "try again; if nodes 
 
 class Orders:
     def __init__(
-        self, context: WorkerContext, path: RequestPath, service: MoveService, obstacle: Callable[[], str]
+        self,
+        context: WorkerContext,
+        path: RequestPath,
+        service: MoveService,
+        obstacle: Callable[[], str],
+        keeps_strays: Callable[[], bool],
     ) -> None:
         self._obstacle = obstacle
+        self._keeps_strays = keeps_strays
         self._context = context
         self._path = path
         self._service = service
@@ -191,7 +197,7 @@ class Orders:
             objection = obstacle
         elif self._service.refuses and not self._context.port.slab.get("datastore_refused"):  # the review names those
             objection = "it serves no keys, and `status` there says why"
-        elif config.stray_script_keys:
+        elif self._keeps_strays():
             objection = "it has stray_script_keys, and such keys cannot be moved"
         elif config.io_workers > 1 and mover.is_member and self._service.log is None:
             objection = "a cluster with one rack needs io_workers: 1 for its first change"

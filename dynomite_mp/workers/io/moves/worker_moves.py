@@ -271,7 +271,7 @@ class MapKeeper:
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
         self._hashing = hashing_of(context.config)
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
-        self.orders = Orders(context, path, self.service, obstacle)
+        self.orders = Orders(context, path, self.service, obstacle, lambda: logs.keeps_strays)
         self._mover = self.service.mover
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = self._is_outvoted = False
