@@ -17,7 +17,7 @@ from typing import Final
 
 import msgpack  # type: ignore[import-untyped]
 
-from dynomite_mp.datastore.interface import InterruptedRecord, JournalledRecord
+from dynomite_mp.datastore.interface import ALL_KEYS, InterruptedRecord, JournalledRecord
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.redis.databases import named
 from dynomite_mp.protocol.redis.requests import request
@@ -42,7 +42,7 @@ def link_to(stored: bytes) -> bytes:
 
 
 def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
-    """Return the record of a stored position. It is a JournalledRecord if the journal is complete."""
+    """Return the record of a stored position. It is a JournalledRecord if the journal is readable."""
     if stored.startswith(UNFINISHED_MARK):
         return InterruptedRecord(stored[len(UNFINISHED_MARK) :])
     if not stored.startswith(JOURNAL_MARK):
@@ -54,10 +54,10 @@ def record_in(stored: bytes, owns: Callable[[bytes], bool]) -> bytes:
     try:
         values = list(unpacker)
         pairs = list(zip(values[::2], values[1::2], strict=True))
-        if unpacker.tell() != len(journal) or UNKNOWN_KEYS in values[::2]:
+        if unpacker.tell() != len(journal):
             return record
-        keys = [named(*pair) for pair in pairs]
-        found = JournalledRecord(record, list(filter(owns, keys)))
+        keys = [named(*pair) for pair in pairs if pair[0] != UNKNOWN_KEYS]
+        found = JournalledRecord(record, [ALL_KEYS] if len(keys) < len(pairs) else list(filter(owns, keys)))
         found.strays = [key for key in keys if not owns(key)]
         return found
     except (ValueError, TypeError, OverflowError):  # the record still says that any key may have been written

@@ -65,14 +65,6 @@ class Jobs:
         """Whether it needs ticks every few milliseconds."""
         return self._as_follower is None and (self._as_leader is None or self._as_leader.is_busy)
 
-    @property
-    def marks_strays(self) -> bool:
-        can_run = self._is_open and not (self.is_resting or self.is_frozen or self.copy.contents is Contents.UNKNOWN)
-        return bool(self.stray_keys) and can_run
-
-    def _awaits_siblings(self) -> bool:
-        return any(one.marks_strays for one in self.siblings)
-
     def on_message(self, sender: str, message: Any) -> None:
         kind, leader, follower = type(message), self._as_leader, self._as_follower
         try:
@@ -108,10 +100,8 @@ class Jobs:
                 return
             if not self._is_open:
                 self._job = self._open() if now_ms >= self._open_ms else None
-            elif self.stray_keys and self.marks_strays:
+            elif self.stray_keys and self.copy.contents is not Contents.UNKNOWN:
                 self._job = self._mark_strays()
-            elif self.began_at and self._awaits_siblings():
-                return
             elif self._tasks and self.copy.contents is not Contents.UNKNOWN:
                 self._job = self._tasks.popleft()
             else:

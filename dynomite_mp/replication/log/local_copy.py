@@ -67,9 +67,7 @@ class LocalCopy:
         self._disk, self.scratch = disk, disk.scratch
         self._later_logs = LaterLogs(name, datastore)
         self._origins_most = origins_most
-        self.contents = Contents.LOST
-        self._remains = Remains.NOTHING
-        self._ahead = START
+        self.contents, self._remains, self._ahead = Contents.LOST, Remains.NOTHING, START
         self.dirty: Dirty = {}
         self.unlogged: list[Overwritten] = []  # executed by the datastore, and not in the log
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
@@ -84,6 +82,7 @@ class LocalCopy:
         self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.before_replay: Callable[[Sequence[Entry]], Job[None]] = lambda _: datastore.pause()  # if not committed
+        self.on_strays: Callable[[Sequence[bytes]], None] = lambda _: None  # of a journal; see strays.py
         self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = load_ballot(name, disk, self.log, self.commit)
         self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
@@ -277,6 +276,7 @@ class LocalCopy:
             yield from self._later_logs.require_none()
         if record is not None and isinstance(stored, JournalledRecord):
             record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
+            self.on_strays(stored.strays)
         self.log.attach()
         is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
         if record is None or is_foreign or self.ballot.has_lost(record, self.log.terms):

@@ -70,6 +70,7 @@ class LogNode:
         for replica in self.replicas.values():
             replica.copy.other_shards = {shard.name for shard in shards} - self.replicas.keys()
             replica.siblings = [one for one in self.replicas.values() if one is not replica]
+            replica.copy.on_strays = self._reload_strays
         self.outboxes = Outboxes()
         others = [Coordinator(env, shard, None, partial(self.statuses, shard)) for shard in remote_shards]
         self.coordinators = [
@@ -88,6 +89,10 @@ class LogNode:
         self._is_frozen = False
         self.connection = self._env.boot
         """Changes whenever the datastore may have restarted, which makes the cursors of its scans void."""
+
+    def _reload_strays(self, keys: Sequence[bytes]) -> None:
+        for replica in self.replicas.values():
+            replica.strays.reload_own(keys)
 
     def statuses(self, shard: Shard) -> dict[str, Status]:
         """Return the statuses of the shard's replicas that are reachable."""

@@ -94,7 +94,7 @@ class Replica(Jobs):
         copy = LocalCopy(shard.name, host.datastore(shard), disk, origins_most, has_crashed)
         super().__init__(env, shard, copy)
         self.source = Source(env, shard, self.copy)
-        self.strays = Strays(self)
+        self.strays = Strays(self, host)
         self.source.may_have_changed = self.strays.may_have_changed_values
         self._copier = Copier(env, shard, self.copy, self.source)
         copy.before_replay = partial(set_aside_spoiled, env, copy)

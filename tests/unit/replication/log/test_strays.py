@@ -5,11 +5,14 @@ from types import SimpleNamespace
 import msgpack
 import pytest
 
+from dynomite_mp.datastore.interface import ALL_KEYS
+from dynomite_mp.datastore.redis.script_journal import record_in
 from dynomite_mp.protocol.log.entries import MODIFY, Entry
 from dynomite_mp.protocol.log.messages import Fetch
 from dynomite_mp.protocol.log.moves import Pulled
+from dynomite_mp.protocol.redis.script_probes import JOURNAL_MARK, UNKNOWN_KEYS
 from dynomite_mp.replication.moves.transfer import Transfer
-from tests.sim.log.runs import ask, send, settle, started
+from tests.sim.log.runs import ask, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 
 
@@ -79,17 +82,16 @@ def test_a_lost_connection_does_not_cancel_the_reload():
     assert stored(machines[1], "a") == b"good"
 
 
-def test_a_leader_keeps_its_journal_until_the_other_replica_has_stored_the_keys():
-    class Sibling:
-        marks_strays = False
+def test_a_crash_does_not_cancel_the_reload():
+    world, machines, replica, _ = during_script()
+    replica.copy.on_strays([b"a"])
+    machines[1].kill()
+    machines[1].start()
+    settle(world)
+    assert stored(machines[1], "a") == b"good"
 
-    world = started()
-    leader, sibling = leader_first(world)[0], Sibling()
-    replica_of(leader).siblings, sibling.copy = [sibling], replica_of(leader).copy
-    assert ask(leader, "INCR", "n", level="DC_QUORUM") == 1
-    sibling.marks_strays = True
-    send(leader, (b"INCR", b"n"), "DC_QUORUM", lambda *_: None)
-    world.run(0.2)
-    assert stored(leader, "n") == b"1"
-    sibling.marks_strays = False
-    assert world.run(1, lambda: stored(leader, "n") == b"2")
+
+def test_a_journal_with_unknown_keys_still_names_those_of_other_shards():
+    journal = b"".join(map(msgpack.packb, (0, b"other", UNKNOWN_KEYS, b"")))
+    found = record_in(JOURNAL_MARK + (6).to_bytes(4) + b"record" + journal, lambda key: key != b"other")
+    assert (found, found.other_keys, found.strays) == (b"record", [ALL_KEYS], [b"other"])
