@@ -15,7 +15,7 @@ cdef class LocalCopy:
     cdef public EntryLog log
     cdef public object datastore, missing, ballot, contents, cluster, clock_ms, expired_ms, _remains, _ahead
     cdef public dict dirty, origins
-    cdef public list unlogged
+    cdef public list unlogged, carried
     cdef public int64_t commit
     cdef public bint has_moved_keys
     cdef Py_ssize_t _origins_most

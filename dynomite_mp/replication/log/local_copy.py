@@ -21,14 +21,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import (
-    FUNCTIONS,
-    Datastore,
-    DatastoreTrouble,
-    InterruptedRecord,
-    Job,
-    JournalledRecord,
-)
+from dynomite_mp.datastore.interface import FUNCTIONS, Datastore, DatastoreTrouble, InterruptedRecord, Job
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, is_later_epoch, role_of
 from dynomite_mp.protocol.log.packing import with_checksum
@@ -41,6 +34,7 @@ from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in, without_keys
+from dynomite_mp.replication.log.stray_journal import with_journal
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
 log = logging.getLogger("dynomite_mp.io")
@@ -83,6 +77,7 @@ class LocalCopy:
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.before_replay: Callable[[Sequence[Entry]], Job[None]] = lambda _: datastore.pause()  # if not committed
         self.on_strays: Callable[[Sequence[bytes]], None] = lambda _: None  # of a journal; see strays.py
+        self.carried: list[bytes] = []  # every record's journal gets these
         self.has_moved_keys = False  # an entry has moved keys that it does not name
         self.ballot = self._loaded = load_ballot(name, disk, self.log, self.commit)
         self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
@@ -223,6 +218,7 @@ class LocalCopy:
     ) -> bytes:  # fmt: skip
         ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
         base = -1 if self.ballot.has_prior_keys else self.ballot.base
+        journal = [*journal, *self.carried] if self.carried else journal
         stored = with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
@@ -274,9 +270,8 @@ class LocalCopy:
         record = record_in(stored := (yield from self.datastore.open()))
         if not (has_prior_keys or (record and self.ballot.log_id)):
             yield from self._later_logs.require_none()
-        if record is not None and isinstance(stored, JournalledRecord):
-            record = record._replace(journal=[*(key for key in record.journal if key != ALL_KEYS), *stored.other_keys])
-            self.on_strays(stored.strays)
+        if record is not None:
+            record = with_journal(record, stored, self.on_strays)
         self.log.attach()
         is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
         if record is None or is_foreign or self.ballot.has_lost(record, self.log.terms):

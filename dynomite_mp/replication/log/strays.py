@@ -4,7 +4,7 @@ The node learns of such a key only with the script's reply. Until then, the othe
 
 Invariants:
 - a replica reloads the key, and every key that its entries have computed from it since the script's job began;
-- the script's journal, the file `strays` or the replica's record names the key until then, also after a crash;
+- the other replicas' records name the key until it is stored as dirty, so every snapshot of the datastore names it;
 - a follower sends values only after the jobs that could have changed them have ended without such a key. A leader need
   not wait, because it puts its values of those keys into the log.
 """
@@ -15,9 +15,9 @@ from typing import Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, WRITES, Entry
 from dynomite_mp.protocol.log.messages import Contents
-from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.jobs import Jobs
 from dynomite_mp.replication.log.ports import Host
+from dynomite_mp.replication.log.stray_journal import STRAY
 
 CRASHED_ENTRIES: Final = 10_000  # so far back it looks if the script's job was interrupted
 
@@ -38,19 +38,17 @@ def with_results(keys: Iterable[bytes], linked: Iterable[Sequence[bytes]]) -> di
 
 class Strays:
     def __init__(self, replica: Jobs, host: Host) -> None:
-        self._replica, self._host, self._disk = replica, host, host.disk(replica.shard)
-        stored = unsealed(self._disk.load("strays")) or (0,)
-        self._after: int = stored[0]  # the last entry that cannot have read one of `stray_keys`
-        replica.stray_keys += stored[1:]
+        self._replica, self._host = replica, host
+        self._after = 0  # the last entry that cannot have read one of `stray_keys`
 
     def reload_own(self, keys: Sequence[bytes]) -> None:
         """Take this shard's keys from a journal that is about to be replaced."""
         if own := list(filter(self._host.keys_in(self._replica.shard), keys)):
             self.reload(own)
 
-    def _store(self) -> None:
-        keys = self._replica.stray_keys
-        self._disk.save("strays", sealed((self._after, *keys)), sync=bool(keys))
+    def _carry(self) -> None:
+        for replica in self._replica.siblings:
+            replica.copy.carried = sorted({STRAY + key for one in replica.siblings for key in one.stray_keys})
 
     def reload(self, keys: Sequence[bytes]) -> None:
         """Make the replica's next job mark the keys as dirty. Call this before the script's job ends."""
@@ -61,7 +59,7 @@ class Strays:
         self._after = min(after, self._after) if replica.stray_keys else after
         if replica.copy.contents is not Contents.UNKNOWN:
             replica.stray_keys += keys
-            self._store()
+            self._carry()
 
     def mark(self) -> Job[None]:
         replica, copy = self._replica, self._replica.copy
@@ -72,7 +70,7 @@ class Strays:
             yield from copy.datastore.pause()
         yield from copy.save()
         del replica.stray_keys[:count]
-        self._store()
+        self._carry()
 
     def may_have_changed_values(self) -> Job[bool]:
         """Return whether the values that the running job has read must not be sent."""

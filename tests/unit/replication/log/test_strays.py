@@ -23,7 +23,7 @@ def during_script():
     settle(world)
     replica = replica_of(machines[1])
     script = SimpleNamespace(began_at={replica: replica.copy.log.last}, leading_job=object(), is_open=True)
-    replica.siblings, script.copy = [script], replica.copy
+    replica.siblings, script.siblings, script.copy = [script], [replica], replica.copy
     machines[1].store.execute([b"SET", b"a", b"stray"], 0)
     return world, machines, replica, script
 
@@ -85,6 +85,10 @@ def test_a_lost_connection_does_not_cancel_the_reload():
 def test_a_crash_does_not_cancel_the_reload():
     world, machines, replica, _ = during_script()
     replica.copy.on_strays([b"a"])
+    replica.stray_keys.clear()  # only the record of the script's replica is left, which this one stands for
+    replica.add_task(replica.copy.save())
+    world.run(0.5)
+    assert stored(machines[1], "a") == b"stray"
     machines[1].kill()
     machines[1].start()
     settle(world)
