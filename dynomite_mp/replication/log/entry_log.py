@@ -16,49 +16,29 @@ from typing import Final
 from dynomite_mp.datastore.interface import ALL_KEYS as ALL_KEYS
 from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import (
-    AT_ONE,
-    AT_QUORUM,
-    CHECKPOINT,
-    COMMAND,
     EPOCH,
-    EXPECT,
     FIRST_SEQ,
     KEYS,
-    KIND,
-    MODIFY,
-    NEW_KEY,
-    ORIGIN,
     OVERWRITE,
-    RELOAD,
-    REPLAY,
-    REPLY,
-    RESERVED,
-    RESET,
-    SENT_VALUE,
     SEQ_BITS,
-    SOURCE,
     START,
     TERM,
-    TIMESTAMP,
-    WANTED,
-    WRITES,
     Entry,
-    Operation,
     Position,
     Terms,
-    Write,
     entry_of,
-    unkept,
 )
 from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.slices import Writes, as_writes
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, marked_keys, note_marks
+from dynomite_mp.replication.log.change_table import ChangeTable, request_rows
+from dynomite_mp.replication.log.checked_records import entries_in
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY as BLIND_REPLY
-from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, checkpointed_in, in_reply
+from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, in_reply
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
-from dynomite_mp.replication.log.ports import Change, Changes, Disk
-from dynomite_mp.replication.log.rebased_changes import REBASE_KEY, RebasedChanges
+from dynomite_mp.replication.log.ports import Change, Disk
+from dynomite_mp.replication.log.rebased_changes import REBASE_KEY
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -66,18 +46,6 @@ TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
-KEEP_THE_VALUE: Final = frozenset({EXPECT, SENT_VALUE, WANTED, CHECKPOINT})
-FLUSH_KEY: Final = ALL_KEYS + b"%d"
-"""Its row has the last flush or swap of that database."""
-UNKNOWN_KEY: Final = ALL_KEYS + b"?"
-"""Its row has the last script whose keys are unknown."""
-REQUEST_KEY: Final = RESERVED + b"request:%d"
-"""Its row has no entry. In place of a timestamp, it has the number of the last request of that origin."""
-
-
-def rows_about(key: bytes, database: int) -> tuple[bytes, ...]:
-    """Return the rows in the table of changed keys that can show a write of that key."""
-    return key, FLUSH_KEY % database, UNKNOWN_KEY
 
 
 def may_write_any_key(entry: Entry) -> bool:
@@ -115,90 +83,6 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
             return seq
         seq = min(seq, first - 1)
     return seq if len(terms) < TERMS_KEPT else 0  # an older term may have used that number again
-
-
-class ChangeTable(RebasedChanges):
-    """A row's timestamp is that of the key's last write. A read or an eviction neither raises nor lowers it.
-    Nor does a checkpointed value: its overwrites come with their own times (checkpointed_overwrites.py).
-
-    A log that is only read needs no `datastore`.
-    """
-
-    def __init__(self, stored: Changes, datastore: Datastore | None) -> None:
-        super().__init__(stored)
-        self._datastore = datastore
-
-    def replaces(self, write: Write) -> bool:
-        """Return whether the write makes the earlier values of its keys invalid."""
-        rules = self._datastore.flush_rules if self._datastore else None
-        return write[KIND] == OVERWRITE or (rules is not None and rules.replaces(write))
-
-    def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
-        """Return the rows of the keys that these entries change. A merged write may be older than the value that it
-        changes, so it never lowers the key's timestamp."""
-        steps = [step for entry in page for step in self._steps(entry)]
-        stored = self.get({key for _, one, keys in steps if one is None or _is_merged(one) for key in keys})
-        rows: dict[bytes, Change] = {}
-        for seq, operation, keys in steps:
-            if operation is not None and not _is_merged(operation):
-                rows |= dict.fromkeys(keys, Change(seq, operation[TIMESTAMP]))
-                continue
-            for key in keys:
-                before = rows.get(key) or stored.get(key) or Change(0, 0)
-                rows[key] = _merged_row(seq, operation, before) if operation else before._replace(seq=seq)
-        return self._with_replacements(page, rows)
-
-    def _with_replacements(self, page: Sequence[Entry], rows: dict[bytes, Change]) -> dict[bytes, Change]:
-        """Add when each value was replaced, so that a later touch or increment makes no old value win. Also add the
-        last quorum write whose effect the value has."""
-        latest: dict[bytes, tuple[int, int]] = {}
-        quorum: dict[bytes, int] = {}
-        for entry in page:
-            for _, _, timestamp, _, writes, source in filter(itemgetter(TIMESTAMP), entry.operations):
-                keys = [key for write in unkept(writes) if self.replaces(write) for key in write[KEYS]]
-                latest |= dict.fromkeys(keys, (entry.seq, timestamp))
-                if source == AT_QUORUM:
-                    keys = [key for write in unkept(writes) for key in write[KEYS]]
-                quorum |= dict.fromkeys(keys, entry.seq if source == AT_QUORUM else 0)
-        for key, row in self.get(rows.keys() - latest).items():
-            latest[key] = row.replaced_seq, row.replaced_us
-            quorum.setdefault(key, row.quorum_seq)
-        return {key: Change(*row[:5], *latest.get(key, (0, 0)), quorum.get(key, 0)) for key, row in rows.items()}
-
-    def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
-        """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""
-        has_note = entry.keys and not entry.operations  # it concerns keys that it does not name
-        others = {ALL_KEYS} if has_note else set(entry.absent)
-        unwritten = entry.present | dict.fromkeys(entry.absent, NEW_KEY)
-        for operation in (*entry.operations, *checkpointed_in(entry)):
-            keys: list[bytes] = []
-            for write in unkept(operation[WRITES]):
-                if self._keeps_value(write, unwritten):
-                    others.update(write[KEYS] or (ALL_KEYS,))
-                    continue
-                keys += self._written_by(write)
-                for key in write[KEYS] or list(unwritten):
-                    unwritten.pop(key, None)
-            others.difference_update(keys)
-            yield entry.seq, operation, keys
-        if others:
-            yield entry.seq, None, sorted(others)
-
-    def _keeps_value(self, write: Write, deadlines: dict[bytes, int]) -> bool:
-        if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._datastore is not None:
-            return self._datastore.changes_nothing(write, deadlines.get(write[KEYS][0]))
-        return write[KIND] in KEEP_THE_VALUE
-
-    def _written_by(self, write: Write) -> Sequence[bytes]:
-        keys = write[KEYS]
-        if len(keys) == 1 or (keys and write[KIND] == OVERWRITE):
-            return keys
-        assert self._datastore is not None
-        if keys:
-            return [key for part in self._datastore.by_key(write) for key in part[KEYS]]
-        if write[COMMAND]:
-            return [ALL_KEYS, *[FLUSH_KEY % database for database in self._datastore.emptied_by(write)]]
-        return [ALL_KEYS, UNKNOWN_KEY] if write[KIND] == RELOAD else [ALL_KEYS]
 
 
 class EntryLog:
@@ -299,7 +183,11 @@ class EntryLog:
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
         """Return packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves
         `first`."""
-        return self._records.read(seq, size_bytes) if self.first <= seq <= self.last else []
+        return entries_in(self._records.read(seq, size_bytes)) if self.first <= seq <= self.last else []
+
+    def as_stored(self, seq: int) -> bytes:
+        """Return the entry with its checksum of a record (checked_records.py); nothing if it is gone or damaged."""
+        return b"".join(self._records.peek(seq, 0)) if self.first <= seq <= self.last else b""
 
     def pages(self, after: int, border: int = 0) -> Iterator[list[Entry]]:
         """Return the entries behind `after` that the log still has, a few at a time. Damage leaves a gap between two
@@ -313,7 +201,7 @@ class EntryLog:
         """Like `pages`, but the entries before a damaged one stay readable. An empty page stands for skipped ones."""
         step = 1
         while (seq := max(after + 1, self.first)) <= self.last:
-            page = [entry_of(one) for one in self._records.peek(seq, READ_BYTES)]
+            page = [entry_of(one) for one in entries_in(self._records.peek(seq, READ_BYTES))]
             after, step = (page[-1].seq, 1) if page else (seq + step - 1, 2 * step)
             yield page
 
@@ -416,7 +304,7 @@ class EntryLog:
         if page := [entry_of(one) for one in packed]:
             span, rows = changes.span, changes.rows_of(page)
             rows = self._with_marks(page, rows) if page[-1].clock else rows
-            rows |= _request_rows(page)
+            rows |= request_rows(page)
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
         return changes.span.through >= until
@@ -469,26 +357,6 @@ class EntryLog:
 
     def _save(self, terms: Terms) -> None:
         self._disk.save("terms", sealed(terms), sync=False)
-
-
-def _request_rows(page: Sequence[Entry]) -> dict[bytes, Change]:
-    numbers = {origin: number for entry in page for origin, number in entry.origins.items() if origin < RESET}
-    return {REQUEST_KEY % origin: Change(0, number) for origin, number in numbers.items()}
-
-
-def _is_merged(operation: Operation) -> bool:
-    """Return whether an operation counts as merged. Any blind overwrite may be late. One that has followed a RENAME has
-    no REPLAY to show that."""
-    if operation[SOURCE] > AT_ONE or operation[REPLY] == BLIND_REPLY:
-        return True
-    return REPLAY in [write[KIND] for write in operation[WRITES]]
-
-
-def _merged_row(seq: int, operation: Operation, before: Change) -> Change:
-    timestamp = max(operation[TIMESTAMP], before.timestamp)
-    if operation[SOURCE] > AT_ONE or operation[REPLY] != BLIND_REPLY:
-        return Change(seq, timestamp)
-    return Change(seq, timestamp, b"", operation[ORIGIN], before.exact_us)
 
 
 def _ends(terms: Sequence[tuple[int, int]], last: int) -> dict[int, int]:

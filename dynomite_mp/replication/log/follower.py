@@ -26,9 +26,9 @@ from dynomite_mp.replication.log.dirty_winner import set_aside_deleted
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
-from dynomite_mp.replication.log.local_copy import FIRST_BEHIND_KEYS, LocalCopy
+from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites, drops_commits
-from dynomite_mp.replication.log.rebase import trim
+from dynomite_mp.replication.log.rebase import FIRST_BEHIND_KEYS, adopt, trim
 from dynomite_mp.replication.log.shards import Shard
 
 log = logging.getLogger("dynomite_mp.io")
@@ -222,7 +222,7 @@ class Follower:
             self.trouble = HAS_FOREIGN_KEYS
             return None
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
-            return copy.adopt(log_info.terms)
+            return adopt(copy, log_info.terms)
         fork = copy.log.common(log_info.terms, log_info.last)
         if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)

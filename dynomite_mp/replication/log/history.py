@@ -42,7 +42,8 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.write_times import wall_time
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, REQUEST_KEY, UNLIMITED, rows_about
+from dynomite_mp.replication.log.change_table import REQUEST_KEY, rows_about
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch

@@ -29,8 +29,9 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.log.change_table import rows_about
 from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, rows_about
+from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy

@@ -47,7 +47,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
-from dynomite_mp.replication.log.rebase import continue_empty, rebase, trim
+from dynomite_mp.replication.log.rebase import continue_empty, read_origins, rebase, trim
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 log = logging.getLogger("dynomite_mp.io")
@@ -186,7 +186,7 @@ class Leader:
     def _begin(self) -> Job[None]:
         copy = self._copy
         if not copy.has_position and (copy.remains or not self.is_elected):
-            yield from copy.read_origins()
+            yield from read_origins(copy)
         if self.is_elected:
             yield from continue_empty(self._env, copy, self.term)
             has_lost_position = not copy.has_position

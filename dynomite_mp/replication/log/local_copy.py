@@ -9,7 +9,7 @@ a new leader puts its own values of them into the log.
 
 Invariants:
 - the datastore holds the result of the log up to `clean`, and apart from dirty keys up to `log.last`;
-- a stored record never claims more than that, whenever the process is killed;
+- a stored record never claims more than that, whenever the process is killed and whichever later records are lost;
 - a dirty key holds a value that some leader had, or none, unless the contents are MIXED;
 - a replica that may have forgotten what it has acknowledged says so, and still keeps the position that it can verify;
 - keys are UNKNOWN only if neither the record nor the files show that they are of this log. Nothing is written to them.
@@ -27,6 +27,7 @@ from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role,
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
+from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, confirms
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
@@ -46,9 +47,6 @@ EXPIRED: Final = RESERVED + b"expired:"
 DIRTY_KEYS_STORED: Final = 1000
 PAGE_KEYS: Final = 1000
 CLOCK_NOTE_MS: Final = 1000  # each note is synced
-RETRIED_ENTRIES: Final = 10_000
-FIRST_BEHIND_KEYS: Final = 2
-"""The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 LEADER, AHEAD, LOST = Role.LEADER, Contents.AHEAD, Contents.LOST  # each entry needs them
 
 Dirty = dict[bytes, int]  # the first entry that each key does not reflect, lowest first
@@ -255,12 +253,6 @@ class LocalCopy:
                 del origins[origin]
         return origins
 
-    def read_origins(self) -> Job[None]:
-        """Read the executed requests from the log, their only source without a record. None may run again."""
-        for page in self.log.pages(self.log.last - RETRIED_ENTRIES):
-            self.origins = self.origins_with(entry.origins for entry in page)
-            yield from self.datastore.pause()
-
     def open(self, latest_ms: int, *, has_prior_keys: bool) -> Job[None]:
         """Read from the record what the datastore holds, on every new connection. No clock that is right shows more
         than `latest_ms`. `has_prior_keys`: see Limits. A scan for later logs would prolong the pause of that switch."""
@@ -293,14 +285,7 @@ class LocalCopy:
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)
             elif self.has_position:
-                if isinstance(stored, InterruptedRecord) and record.has_flush and self._cache:
-                    yield from self._cache.finish_flush()  # the origins claim it
-                if isinstance(stored, InterruptedRecord) and record.previous < record.seq <= self.log.last:
-                    self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
-                    self.mark_dirty([ORIGINS, *record.journal], record.previous + 1)
-                yield from self._meet_log(record)
-                if isinstance(stored, InterruptedRecord) and ORIGINS in self.dirty:
-                    self.contents = max(self.contents, Contents.MIXED)  # `origins` may name requests that never ran
+                yield from self._resume(record, is_interrupted=isinstance(stored, InterruptedRecord))
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         is_ahead = ORIGINS in self.dirty or ALL_KEYS in self.dirty or self.remains is Remains.KEYS
@@ -350,6 +335,24 @@ class LocalCopy:
             if keys or not cursor:
                 return bool(keys)
 
+    def _resume(self, record: Record, *, is_interrupted: bool) -> Job[None]:
+        """Doubt the record's transaction unless it is known to be whole, and go on from its position."""
+        if is_interrupted and record.has_flush and self._cache:
+            yield from self._cache.finish_flush()  # the origins claim it
+        keys = [key for key in record.journal if key != UNCHECKED]
+        if UNCHECKED in record.journal and record.seq <= self.log.last and self.log.term_at(record.seq) == record.term:
+            if entry := self.log.as_stored(record.seq):
+                is_interrupted |= not confirms(entry, record.checksum)
+            else:  # as without a log, it keeps its position
+                self.mark_dirty(keys, record.seq + 1)
+        if is_interrupted and record.previous < record.seq <= self.log.last:
+            self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
+            self.mark_dirty([ORIGINS, *keys], record.previous + 1)
+            self.contents = Contents.MIXED
+        yield from self._meet_log(record._replace(journal=keys))
+        if is_interrupted and ORIGINS in self.dirty:
+            self.contents = max(self.contents, Contents.MIXED)  # `origins` may name requests that never ran
+
     def _meet_log(self, record: Record) -> Job[None]:
         last = self.log.last
         if record.seq <= last and (not record.seq or self.log.term_at(record.seq) == record.term):
@@ -385,7 +388,7 @@ class LocalCopy:
             keys = [key for entry in page for key in entry.keys if key not in self.dirty]
             keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
             yield from self.before_replay(page) if page[0].seq > self.commit else ()
-            self.origins = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
+            self.origins, _ = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
             seq = page[-1].seq
             yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
         if seq < self.log.last and self.ballot.unmerged_from:
@@ -395,20 +398,16 @@ class LocalCopy:
 
     # ---- a follower's changes
 
-    def adopt(self, terms: Sequence[tuple[int, int]]) -> Job[None]:
-        """Take the replica's own keys as the start of the leader's log. `has_prior_keys` says that they may differ."""
-        self.log.reset(terms, FIRST_BEHIND_KEYS - 1)
-        self.contents = Contents.EXACT
-        yield from self.save()
-
     def apply(self, entries: Sequence[Entry], packed: Sequence[bytes], is_partial: bool) -> Job[None]:
         """Apply and log entries. `is_partial`: a sync is scanning, so any key may be missing or stale."""
-        origins = yield from self._execute(entries, self.dirty, is_partial)
-        self.log.append(entries, packed)
+        origins, confirmation = yield from self._execute(entries, self.dirty, is_partial)
+        self.log.append(entries, [*packed[:-1], confirmation + packed[-1]])
         self.origins = origins
 
-    def _execute(self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False) -> Job[dict[int, int]]:
-        """Apply entries to the datastore, and return the origins that include theirs."""
+    def _execute(
+        self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False
+    ) -> Job[tuple[dict[int, int], bytes]]:
+        """Apply entries to the datastore. Return the origins that include theirs, and the record's confirmation."""
         if self.contents is AHEAD:
             self.contents = Contents.MIXED
         journal = Strings()
@@ -422,6 +421,8 @@ class LocalCopy:
                 self.note_early_expiry(int(entry.keys[0].removeprefix(EXPIRED)))
         origins = self.origins_with([entry.origins for entry in entries])
         term, seq, overwrites = entries[-1].term, entries[-1].seq, overwrites_in(entries)
+        if seq > self.log.last and not self._cache:  # a replay stores its keys as dirty, and a cache has no snapshots
+            journal.append(UNCHECKED)
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
@@ -433,8 +434,9 @@ class LocalCopy:
             if applied.is_torn and self.has_position:  # it must not checkpoint that part; only a reload ends MIXED
                 self.contents = Contents.MIXED
                 self.mark_dirty((ORIGINS,), seq)
-            yield from self.datastore.save(self.record(term, seq, journal, origins, None, overwrites), applied.partial)
-        return origins
+            record = self.record(term, seq, journal, origins, None, overwrites)
+            yield from self.datastore.save(record, applied.partial)
+        return origins, CONFIRMS + record[-CHECKSUM_BYTES:]
 
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
         """Take the values of the end of this log. Return the keys that the datastore has refused."""

@@ -8,6 +8,8 @@ the deletions and overwrites that those datacenters are missing, and would copy 
 """
 
 import logging
+from collections.abc import Sequence
+from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS
@@ -19,12 +21,23 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 
 log = logging.getLogger("dynomite_mp.io")
 
+RETRIED_ENTRIES: Final = 10_000
+FIRST_BEHIND_KEYS: Final = 2
+"""The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
+
 
 def trim(env: Environment, copy: LocalCopy, keep_from: int) -> None:
     """Drop old entries. A cache first saves the origins, because it can lose its record with its items."""
     if env.remote and copy.datastore.flush_rules and copy.contents is Contents.EXACT and not copy.dirty:
         copy.log.save_origins(copy.origins)
     copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
+
+
+def read_origins(copy: LocalCopy) -> Job[None]:
+    """Read the executed requests from the log, their only source without a record. None may run again."""
+    for page in copy.log.pages(copy.log.last - RETRIED_ENTRIES):
+        copy.origins = copy.origins_with(entry.origins for entry in page)
+        yield from copy.datastore.pause()
 
 
 def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
@@ -62,3 +75,10 @@ def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     copy.contents = Contents.EXACT
     yield from copy.save()
     return True
+
+
+def adopt(copy: LocalCopy, terms: Sequence[tuple[int, int]]) -> Job[None]:
+    """Take a follower's own keys as the start of the leader's log. `has_prior_keys` says that they may differ."""
+    copy.log.reset(terms, FIRST_BEHIND_KEYS - 1)
+    copy.contents = Contents.EXACT
+    yield from copy.save()

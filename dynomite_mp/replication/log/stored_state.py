@@ -9,6 +9,7 @@ from dynomite_mp.datastore.interface import ALL_KEYS, DatastoreTrouble
 from dynomite_mp.protocol.log.entries import EPOCH, RESERVED, START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, is_later_epoch
 from dynomite_mp.protocol.log.packing import with_checksum
+from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten
 from dynomite_mp.replication.log.checksums import checksum_of, is_intact, sealed, unsealed
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("dynomite_mp.io")
 
 FORMAT: Final = 2
-CHECKSUM_BYTES: Final = 4
 UNLISTED: Final = RESERVED + b"unlisted"
 """In a journal: ALL_KEYS stands for keys that had no room, and not for a flush."""
 T = TypeVar("T")

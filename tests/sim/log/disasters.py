@@ -184,6 +184,27 @@ def _interrupted_sync(run, machines):
     return runs.FAULTS[name](world, machines[1]) if machines[1:] else lambda: None
 
 
+def _late_renewal(run, machines):
+    """A key expires before the machine has applied its renewal. The datastore then returns to any of the transactions
+    that have dealt with that, and the log stays."""
+    world, machine, key = run.world, machines[0], b"{renewed%d}" % len(run.events)
+    asked = world.leader_of(world.shards[0]) or machine
+    run.ledger.keep(key, key)  # a valid value; the replicas must agree on whether it has expired
+    runs.send(asked, (b"SET", key, key, b"PX", b"100"), "DC_QUORUM", lambda *_: None)
+    world.run(0.03)
+    resume = runs.FAULTS["pause"](world, machine)
+    runs.send(asked, (b"PERSIST", key), "DC_QUORUM", lambda *_: None)
+    world.run(0.12)
+    states = machine.store.states = [machine.store.snapshot()]
+    resume()
+    world.run(0.03)
+    run.switch_off(machine)
+    world.run(0.01)
+    machine.store.states = None
+    run.damage(machine, lambda *_: setattr(machine.store, "keys", run.rng.choice(states)))
+    return lambda: run.switch_on(machine)
+
+
 def _poison(run, machines):
     tag = b"{poison%d}" % len(run.events)
     runs.send(machines[0], (b"SUNIONSTORE", tag, tag + b"x"), run.level, lambda *_: None)
@@ -230,6 +251,7 @@ OTHERS = {
     "rotten_entry": _rotten_entry,
     "kill_after_entry": _kill_after_entry,
     "interrupted_sync": _interrupted_sync,
+    "late_renewal": _late_renewal,
     "poison": _poison,
     "lost_for_good": _lost_for_good,
 }

@@ -148,6 +148,11 @@ def without_reloading_expired_keys():
     return mock.patch.object(LocalCopy, "note_early_expiry", lambda *_: None)
 
 
+def with_every_record_confirmed():
+    """A follower trusts its record if the log has that entry."""
+    return mock.patch("dynomite_mp.replication.log.local_copy.confirms", lambda *_: True)
+
+
 RECOVERY_MUTANTS = {
     # name: the mutant, and the faults of the runs that must catch it
     "with a wipe": (with_a_wipe, ("lost_position", "kill")),
@@ -156,6 +161,7 @@ RECOVERY_MUTANTS = {
     "with own keys as foreign": (with_own_keys_as_foreign, ("lost_position", "kill")),
     "without checksums": (without_checksums, ("rotten_entry",)),
     "with reloads in entries": (with_reloads_in_entries, ("kill_after_entry",)),
+    "with every record confirmed": (with_every_record_confirmed, ("late_renewal",)),
     "without scanning again": (without_scanning_again, ("interrupted_sync",)),
     "without parts": (without_parts, ("kill",)),
     "with hanging requests sent again": (with_hanging_requests_sent_again, ("poison",)),

@@ -13,6 +13,7 @@ from dynomite_mp.protocol.log.messages import AT_ANY, AT_EVERY_DATACENTER, AT_MA
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.replication.log.checked_records import entries_in
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.links.peer_link import BACKOFF_MAX_MS
 from tests.kit import history, redis_model
@@ -308,7 +309,7 @@ class Run:
                     self.problems.append(f"epoch {term} of shard {name} has two leaders")
                 first = max(copy.log.first, min(self._looked.get((machine, name), 0), copy.commit))
                 for seq in range(first, copy.commit + 1):
-                    packed = machine.disks[name].logs["entries"].items[seq - copy.log.first][1]  # its checksum
+                    packed = entries_in([machine.disks[name].logs["entries"].items[seq - copy.log.first][0]])
                     if self._committed.setdefault((name, seq), packed) != packed:
                         self.problems.append(f"{machine.member} has committed another entry {seq} of shard {name}")
                 self._looked[machine, name] = copy.commit

@@ -30,6 +30,7 @@ class Store:
         self.evicts = False
         self.evicted = 0
         self.touched = []
+        self.states = None  # a list gets a snapshot after each transaction that stores a record
         self._versions = {}
         self._scripts = set()
 
@@ -56,7 +57,10 @@ class Store:
             watched, connection.watched = connection.watched, {}
             if any(self._versions.get(key, 0) != version for key, version in watched.items()):
                 return b"*-1\r\n"
-            return b"*%d\r\n" % len(queued) + b"".join([self.execute(one, now_ms) for one in queued])
+            replies = [self.execute(one, now_ms) for one in queued]
+            if self.states is not None and queued and queued[-1][0] == b"SET":
+                self.states.append(self.snapshot())
+            return b"*%d\r\n" % len(queued) + b"".join(replies)
         if name == b"DISCARD":
             connection.queued, connection.watched = None, {}
             return OK

@@ -1,0 +1,27 @@
+"""How a follower's log confirms the record of a transaction.
+
+The record is part of the transaction, so it cannot name the keys that the replies will show to be dirty. A second
+transaction stores those, and a datastore can lose it while the log keeps the entries. So both records are marked as
+unchecked, and the log stores the checksum of the final one in front of the transaction's last entry.
+
+Invariant: the keys of an unchecked record's transaction are dirty, unless the log has that record's checksum.
+"""
+
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import RESERVED
+
+UNCHECKED: Final = RESERVED + b"unchecked"
+"""In a journal: the record needs the log's confirmation."""
+CONFIRMS: Final = b"\xc1"
+"""Before the checksum. No entry begins with it, because msgpack does not use that byte."""
+CHECKSUM_BYTES: Final = 4
+
+
+def entries_in(stored: list[bytes]) -> list[bytes]:
+    """Return the entries as their leader has packed them."""
+    return [one[len(CONFIRMS) + CHECKSUM_BYTES :] if one.startswith(CONFIRMS) else one for one in stored]
+
+
+def confirms(stored: bytes, checksum: bytes) -> bool:
+    return stored.startswith(CONFIRMS + checksum)
