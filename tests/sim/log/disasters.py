@@ -11,7 +11,6 @@ Each seed draws a layout, limits, a link speed and a subset of the faults. When 
                and causes no election; a request hangs at most one datastore
 """
 
-import copy
 import traceback
 from collections import Counter
 from random import Random
@@ -21,9 +20,8 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.stored_state import record_in
 
 from . import runs
-from .disk import flipped
+from .damages import DAMAGES, empty_datastore, flipped_entry, lost_position, new_disk, replica_disks
 from .ledger import Ledger, is_whole
-from .store_commands import Keys
 from .world import World
 
 KEPT = frozenset(b"kept%d" % number for number in range(24))
@@ -33,96 +31,7 @@ LARGE_BYTES, SLOW_BYTES_PER_S = 150_000, 200_000
 LINKS = ("kill", "term", "pause", "store_pause", "store_hangup", "disk_full", "partition", "one_way", "partial")
 
 
-# ---- faults that destroy something: each gets a machine that is switched off
-
-
-def _replica_disks(machine):
-    return {name: disk for name, disk in machine.disks.items() if "entries" in disk.logs}
-
-
-def _new_disk(run, machine):
-    machine.disks, machine.store.keys = {}, Keys()
-
-
-def _new_data_dir(run, machine):
-    """Keys without a position would be foreign then."""
-    if all(record_in(machine.store.keys.values.get(RESERVED + name.encode())) for name in _replica_disks(machine)):
-        machine.disks = {}
-
-
-def _empty_datastore(run, machine):
-    machine.store.keys = Keys()
-
-
-def _older_datastore(run, machine):
-    keys = copy.deepcopy(run.rng.choice(run.copies[machine])[0])
-    if any(one.logs["entries"].last for one in _replica_disks(machine).values()):
-        machine.store.keys = keys
-
-
-def _older_machine(run, machine):
-    machine.store.keys, disks = copy.deepcopy(run.rng.choice(run.copies[machine]))
-    machine.restore(disks)
-
-
-def _lost_position(run, machine):
-    for name, disk in _replica_disks(machine).items():
-        if disk.logs["entries"].last:
-            machine.store.keys.delete(RESERVED + name.encode())
-
-
-def _flipped_position(run, machine):
-    values = machine.store.keys.values
-    for name, disk in _replica_disks(machine).items():
-        if disk.logs["entries"].last and (key := RESERVED + name.encode()) in values:
-            values[key] = flipped(values[key], run.rng)
-
-
-def _power_failure(run, machine):
-    """The datastore and each file lose what they wrote since the last copy, or not. A file may be zeroed."""
-    rng, (keys, disks) = run.rng, copy.deepcopy(run.copies[machine][-1])
-    machine.has_crashed = True
-    if rng.random() < 0.6:
-        machine.store.keys = keys
-    for name, disk in _replica_disks(machine).items():
-        disk.table.reset(0)
-        if rng.random() < 0.6 and name in disks and "entries" in disks[name].logs:
-            disk.logs["entries"] = disks[name].logs["entries"]
-        if rng.random() < 0.3 and "terms" in disk.files:
-            disk.files["terms"] = rng.choice((bytes(9), disks[name].files.get("terms") if name in disks else None))
-
-
-def _flipped_entry(run, machine):
-    for disk in _replica_disks(machine).values():
-        if items := disk.logs["entries"].items:
-            at = max(len(items) - 1 - int(run.rng.expovariate(0.2)), 0)
-            items[at] = flipped(items[at][0], run.rng), items[at][1]
-
-
-def _damaged_file(run, machine):
-    for disk in _replica_disks(machine).values():
-        name = run.rng.choice(("ballot", "terms", "entries"))
-        if name == "entries":
-            disk.logs[name].reset(0)
-        elif disk.files.get(name):
-            disk.files[name] = flipped(disk.files[name], run.rng) if run.rng.random() < 0.7 else None
-
-
-DAMAGES = {
-    "new_disk": _new_disk,
-    "new_data_dir": _new_data_dir,
-    "empty_datastore": _empty_datastore,
-    "older_datastore": _older_datastore,
-    "older_machine": _older_machine,
-    "lost_position": _lost_position,
-    "flipped_position": _flipped_position,
-    "power": _power_failure,
-    "flipped_entry": _flipped_entry,
-    "damaged_file": _damaged_file,
-}
-
-
-# ---- other faults: each begins, and returns what ends it
+# ---- faults beside the damages: each begins, and returns what ends it
 
 
 def _can_supply(machine, shard):
@@ -153,7 +62,7 @@ def _rotten_entry(run, machines):
     """While the node runs, and another one is away."""
     end = runs.FAULTS["kill"](run.world, machines[0])
     run.world.run(0.5)
-    _flipped_entry(run, run.world.leader_of(run.world.shards[0]) or machines[0])
+    flipped_entry(run, run.world.leader_of(run.world.shards[0]) or machines[0])
     return end
 
 
@@ -176,7 +85,7 @@ def _interrupted_sync(run, machines):
     world, counts = run.world, run.world.counts
     run.switch_off(machines[0])
     world.run(0.01)
-    run.damage(machines[0], run.rng.choice((_empty_datastore, _lost_position)))
+    run.damage(machines[0], run.rng.choice((empty_datastore, lost_position)))
     run.switch_on(machines[0])
     least = counts["log_synced_keys"] + run.rng.randrange(1, 30)
     world.run(1, lambda: counts["log_synced_keys"] >= least, every_us=0)
@@ -234,7 +143,7 @@ def _lost_for_good(run, machines):
         old = set()
         for machine in machines:
             if run.rng.random() < 0.7:
-                run.damage(machine, _new_disk)
+                run.damage(machine, new_disk)
             else:
                 old.add(machine.member)
             is_majority = any(len(old.intersection(one.members)) >= one.majority for one in run.world.shards)
@@ -393,7 +302,7 @@ class Disaster:
                 rarest = min(filter(None, ids), key=ids.count)
                 for machine in (one for one, own in zip(machines, ids, strict=True) if own == rarest):
                     self.switch_off(machine)
-                    self.damage(machine, _new_disk)
+                    self.damage(machine, new_disk)
                     self.switch_on(machine)
                 self.ledger.excuse(lambda _: True)
                 return
@@ -405,7 +314,7 @@ class Disaster:
                 if is_earlier and "FLUSHALL" in replica.trouble:
                     self.note("the operator empties", machine.member)  # its snapshot predates an empty start
                     self.switch_off(machine)
-                    self.damage(machine, _empty_datastore)
+                    self.damage(machine, empty_datastore)
                     self.switch_on(machine)
                     return
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:
@@ -427,7 +336,7 @@ class Disaster:
     def _check_bounds(self):
         world = self.world
         for machine in world.machines.values():
-            for disk in _replica_disks(machine).values():
+            for disk in replica_disks(machine).values():
                 if sum(len(record) for record, _ in disk.logs["entries"].items[:-1]) > world.limits.log_bytes:
                     self.problems.append(f"the log of {machine.member} exceeds its limit")
                 if disk.table.size_bytes > 2 * world.limits.log_bytes:  # it starts anew before the next entries
