@@ -43,7 +43,7 @@ from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import Round, Source, has_expired_keys, has_notice, new_round
+from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice, new_round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -278,8 +278,7 @@ class CatchUp:
         Of two shards with keys from before their logs, the one with the older keys first adds the other's."""
         place, positions = shipper.remote.place, self._positions
         mine, theirs = positions.now(place), self._vector_of(shipper, status)
-        own = [(last, one) for one, last in mine.items() if is_base(last) and not theirs.get(one)]
-        others = [(last, one) for one, last in theirs.items() if is_base(last) and not mine.get(one)]
+        own, others = bases_beyond(mine, theirs), bases_beyond(theirs, mine)
         if not own and self.floors.may_merge(shipper, {**theirs, status.origin: UNLIMITED}):
             return Mode.MERGES
         return Mode.ADDS if others and (not own or min(own) < min(others)) else None

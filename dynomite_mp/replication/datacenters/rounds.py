@@ -107,7 +107,7 @@ class Round:
             return self.notices
         if self.mode is Mode.ADDS:
             bases = {place: {one: n for one, n in seen.items() if is_base(n)} for place, seen in self.results.items()}
-            return positions.raised(bases)
+            return positions.raised(bases) | (positions.new_base() if self._joins_bases(positions) else {})
         origins = positions.raised(self.results) | self.notices
         for origin in {one for seen in self.results.values() for one in seen if place_of(one) not in self.results}:
             if place_of(origin) != positions.place and origins[origin] > stored.get(origin, 0):
@@ -116,6 +116,17 @@ class Round:
             origins[slot(Slot.FILL)] = stored.get(slot(Slot.FILL), 0) // 2 * 2 + 2
             origins |= {slot(Slot.FLOOR, one): last for one, last in self.floor.items() if not is_base(last)}
         return origins | positions.new_base() if self.keeps_keys else origins
+
+    def _joins_bases(self, positions: Positions) -> bool:
+        """Return whether the added keys need a base of their own. A third datacenter may join the same bases in another
+        order, and so keep other values. Equal vectors would hide that."""
+        has_third = len({one.datacenter for one in positions.remote.values()}) > 1
+        return has_third and any(bases_beyond(positions.now(place), seen) for place, seen in self.results.items())
+
+
+def bases_beyond(vector: Seen, other: Seen) -> list[tuple[int, int]]:
+    """Return the time and the origin of each base that only the first vector has."""
+    return [(last, origin) for origin, last in vector.items() if is_base(last) and not other.get(origin)]
 
 
 def new_round(
