@@ -1,18 +1,23 @@
 """How a follower's log confirms the record of a transaction.
 
 The record is part of the transaction, so it cannot name the keys that the replies will show to be dirty. A second
-transaction stores those, and a datastore can lose it while the log keeps the entries. So both records are marked as
+transaction stores those, and a datastore can lose it while the log keeps the entries. So the first record is marked as
 unchecked, and the log stores the checksum of the final one in front of the transaction's last entry.
 
-Invariant: the keys of an unchecked record's transaction are dirty, unless the log has that record's checksum.
+Invariants:
+- the keys of an unchecked record's transaction are dirty, unless the log has that record's checksum;
+- the later writes of these unconfirmed keys still run. Most of them are right, and may be the last copies.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESERVED
 
 UNCHECKED: Final = RESERVED + b"unchecked"
 """In a journal: the record needs the log's confirmation."""
+UNCONFIRMED: Final = RESERVED + b"unconfirmed:"
+"""In a journal, before a dirty key whose writes still run."""
 CONFIRMS: Final = b"\xc1"
 """Before the checksum. No entry begins with it, because msgpack does not use that byte."""
 CHECKSUM_BYTES: Final = 4
@@ -25,3 +30,9 @@ def entries_in(stored: list[bytes]) -> list[bytes]:
 
 def confirms(stored: bytes, checksum: bytes) -> bool:
     return stored.startswith(CONFIRMS + checksum)
+
+
+def split_journal(journal: Sequence[bytes]) -> tuple[list[bytes], set[bytes]]:
+    """Return the keys of the record's transaction, and the unconfirmed keys."""
+    keys = [key for key in journal if not key.startswith((UNCHECKED, UNCONFIRMED))]
+    return keys, {key.removeprefix(UNCONFIRMED) for key in journal if key.startswith(UNCONFIRMED)}

@@ -107,8 +107,10 @@ def _set_aside_values(env: Environment, copy: LocalCopy, keys: list[bytes], *, a
 
 
 def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:
-    """Return whether a key that is dirty since a committed entry exists, or should as far as the log tells."""
-    deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit}
+    """Return whether a key that is dirty since a committed entry exists, or should as far as the log tells. Nothing
+    speaks against an unconfirmed key if the log has merely lost its entry."""
+    trusted = copy.unconfirmed if copy.contents is Contents.EXACT and not copy.log.as_stored(copy.clean + 1) else ()
+    deadlines = {key: NO_DEADLINE for key, since in copy.dirty.items() if since <= commit and key not in trusted}
     if ALL_KEYS in deadlines:
         return (yield from _misses_renewed_keys(copy, commit, commands, now_ms))
     deadlines = {key: deadline for key, deadline in deadlines.items() if not key.startswith(RESERVED)}

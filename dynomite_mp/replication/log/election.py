@@ -192,7 +192,7 @@ def _holding(status: Status) -> tuple[object, ...]:
     has_keys = status.remains, status.contents == Contents.UNKNOWN
     is_empty = status.contents == Contents.LOST and not status.remains  # a cache continues its log; see rebase.py
     logged = max(status.commit, status.acknowledged or START) if is_empty else START
-    return verified, status.position, status.reach, has_keys, logged, status.unmerged
+    return verified, status.position, max(status.position, status.reach), has_keys, logged, status.unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:

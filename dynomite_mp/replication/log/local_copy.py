@@ -10,7 +10,7 @@ a new leader puts its own values of them into the log.
 Invariants:
 - the datastore holds the result of the log up to `clean`, and apart from dirty keys up to `log.last`;
 - a stored record never claims more than that, whenever the process is killed and whichever later records are lost;
-- a dirty key holds a value that some leader had, or none, unless the contents are MIXED;
+- a dirty key holds a value that some leader had, or none, unless it is unconfirmed or the contents are MIXED;
 - a replica that may have forgotten what it has acknowledged says so, and still keeps the position that it can verify;
 - keys are UNKNOWN only if neither the record nor the files show that they are of this log. Nothing is written to them.
 """
@@ -23,25 +23,33 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Datastore, DatastoreTrouble, InterruptedRecord, Job
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, Entry, Position, Write, entry_of
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, is_later_epoch, role_of
+from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, confirms
+from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, UNCONFIRMED
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
 from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
+from dynomite_mp.replication.log.linked_keys import linked_keys, with_results
 from dynomite_mp.replication.log.ports import Disk
-from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record, load_ballot, record_in, without_keys
+from dynomite_mp.replication.log.resume import resume
+from dynomite_mp.replication.log.stored_state import (
+    FORMAT,
+    ORIGINS,
+    Ballot,
+    load_ballot,
+    lowest_first,
+    record_in,
+    without_keys,
+)
 from dynomite_mp.replication.log.stray_journal import with_journal
 from dynomite_mp.replication.pager import in_transactions, may_be_partial
 
 log = logging.getLogger("dynomite_mp.io")
 
-ORIGINS: Final = RESERVED + b"origins"
-"""Among dirty keys: `origins` may name requests that the log does not have."""
 EXPIRED: Final = RESERVED + b"expired:"
 """Among an entry's keys, before a time: the leader may be missing keys with deadlines up to then; its keys count."""
 DIRTY_KEYS_STORED: Final = 1000
@@ -59,8 +67,9 @@ class LocalCopy:
         self._disk, self.scratch = disk, disk.scratch
         self._later_logs = LaterLogs(name, datastore)
         self._origins_most = origins_most
-        self.contents, self._remains, self._ahead = Contents.LOST, Remains.NOTHING, START
+        self.contents, self._remains, self.ahead = Contents.LOST, Remains.NOTHING, START
         self.dirty: Dirty = {}
+        self.unconfirmed: set[bytes] = set()  # counts only for dirty keys; see checked_records.py
         self.unlogged: list[Overwritten] = []  # executed by the datastore, and not in the log
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
         self.missing = MissingValues()
@@ -82,9 +91,9 @@ class LocalCopy:
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
-            self._doubt("the machine or its disk has failed" if has_crashed else "its log is damaged")
+            self.doubt("the machine or its disk has failed" if has_crashed else "its log is damaged")
         if disk.is_copy:  # the original may since have voted, handed over entries, and seen a decision end
-            self._doubt("its files are copies")
+            self.doubt("its files are copies")
             self._lower(is_member=False, decision=Decision(), unmerged_origin=0, copied=(self.log.term, self.log.last))
         with suppress(OSError):  # on a full disk, the host tries again before the first job
             self.claim()
@@ -97,7 +106,7 @@ class LocalCopy:
             self._disk.claim()
             self._is_claimed = True
 
-    def _doubt(self, why: str) -> None:
+    def doubt(self, why: str) -> None:
         if self.ballot.remembers:
             log.warning("shard %s: %s, so this replica counts in no clean election until it catches up", self.name, why)
             self._lower(remembers=False)
@@ -172,22 +181,29 @@ class LocalCopy:
         if not self.has_position:
             return self.ballot.floor if self.remains else START
         is_ahead = self.contents is Contents.AHEAD or role_of(self.log.term) is Role.ISOLATED_LEADER
-        return max(self.log.position_at(self.log.last) if self.dirty else START, self._ahead if is_ahead else START)
+        return max(self.log.position_at(self.log.last) if self.dirty else START, self.ahead if is_ahead else START)
 
     def mark_dirty(self, keys: Iterable[bytes], seq: int) -> None:
         highest = next(reversed(self.dirty.values()), seq)
         for key in keys:
             self.dirty[key] = min(seq, self.dirty.get(key, seq))
+            self.unconfirmed.discard(key)
         if seq < highest:
-            self.dirty = _lowest_first(self.dirty)
+            self.dirty = lowest_first(self.dirty)
+
+    def mark_unconfirmed(self, keys: Collection[bytes], seq: int) -> None:
+        """Mark keys as dirty although their values are probably right. A cache may miss writes, so it skips theirs."""
+        unconfirmed = [key for key in keys if key in self.unconfirmed or key not in self.dirty]
+        self.mark_dirty(keys, seq)
+        self.unconfirmed.update(() if self._cache else unconfirmed)
 
     def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
         """Discard the replica's position. It still votes by what it has acknowledged."""
-        self._raise_floor()
-        self.contents, self._remains, self.dirty, self._ahead = contents, remains, {}, START
+        self.raise_floor()
+        self.contents, self._remains, self.dirty, self.ahead = contents, remains, {}, START
         self.missing = MissingValues()
 
-    def _raise_floor(self) -> None:
+    def raise_floor(self) -> None:
         if not self.remains:  # the entries of a sync were never acknowledged
             self.promise(floor=max(self.ballot.floor, self.log.position_at(self.log.last)))
 
@@ -214,9 +230,11 @@ class LocalCopy:
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int],
         overwrites: Sequence[Overwritten] = (),
     ) -> bytes:  # fmt: skip
-        ahead = self._ahead if role_of(term) is LEADER else max(self._ahead, self.log.position_at(seq))
+        ahead = self.ahead if role_of(term) is LEADER else max(self.ahead, self.log.position_at(seq))
         base = -1 if self.ballot.has_prior_keys else self.ballot.base
         journal = [*journal, *self.carried] if self.carried else journal
+        if dirty and self.unconfirmed:
+            journal = [*journal, *[UNCONFIRMED + key for key in _stored(dirty) if key in self.unconfirmed]]
         stored = with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
@@ -270,7 +288,7 @@ class LocalCopy:
             yield from self._open_without_record(may_be_own=record is None and not self._has_other_address)
         else:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
-            self._remains, self._ahead = Remains(record.remains), record.ahead
+            self._remains, self.ahead = Remains(record.remains), record.ahead
             self.missing = MissingValues(record.missing)
             if not self.ballot.log_id and record.base is not None and record.base > 0:  # the ballot may be lost
                 self.promise(base=self.ballot.base or record.base)
@@ -285,7 +303,7 @@ class LocalCopy:
                 log.warning("shard %s: the datastore is from before its keys were merged; it needs a sync", self.name)
                 self.mark_lost(Remains.KEYS)
             elif self.has_position:
-                yield from self._resume(record, is_interrupted=isinstance(stored, InterruptedRecord))
+                yield from resume(self, record, is_interrupted=isinstance(stored, InterruptedRecord))
             else:
                 self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
         is_ahead = ORIGINS in self.dirty or ALL_KEYS in self.dirty or self.remains is Remains.KEYS
@@ -321,7 +339,7 @@ class LocalCopy:
             remains = Remains.PART if self.ballot.is_partly_synced else Remains.KEYS
             self.mark_lost(remains if has_keys else Remains.NOTHING)
         else:
-            self.contents, self.dirty, self.origins, self._ahead = Contents.EXACT, {}, {}, START
+            self.contents, self.dirty, self.origins, self.ahead = Contents.EXACT, {}, {}, START
 
     def has_any_keys(self) -> Job[bool]:
         """Look for keys. After `servers` has changed, other nodes' shards count: a sync would leave them stale."""
@@ -335,77 +353,16 @@ class LocalCopy:
             if keys or not cursor:
                 return bool(keys)
 
-    def _resume(self, record: Record, *, is_interrupted: bool) -> Job[None]:
-        """Doubt the record's transaction unless it is known to be whole, and go on from its position."""
-        if is_interrupted and record.has_flush and self._cache:
-            yield from self._cache.finish_flush()  # the origins claim it
-        keys = [key for key in record.journal if key != UNCHECKED]
-        if UNCHECKED in record.journal and record.seq <= self.log.last and self.log.term_at(record.seq) == record.term:
-            if entry := self.log.as_stored(record.seq):
-                is_interrupted |= not confirms(entry, record.checksum)
-            else:  # as without a log, it keeps its position
-                self.mark_dirty(keys, record.seq + 1)
-        if is_interrupted and record.previous < record.seq <= self.log.last:
-            self._raise_floor()  # the log has the entry, and the datastore has lost the end of it
-            self.mark_dirty([ORIGINS, *keys], record.previous + 1)
-            self.contents = Contents.MIXED
-        yield from self._meet_log(record._replace(journal=keys))
-        if is_interrupted and ORIGINS in self.dirty:
-            self.contents = max(self.contents, Contents.MIXED)  # `origins` may name requests that never ran
-
-    def _meet_log(self, record: Record) -> Job[None]:
-        last = self.log.last
-        if record.seq <= last and (not record.seq or self.log.term_at(record.seq) == record.term):
-            yield from self._replay(record.seq) if record.seq < last else ()
-            return
-        term, is_cut = self.log.term, self.log.was_damaged and role_of(record.term) is Role.ISOLATED_LEADER
-        # The process has ended between the transaction and the log. A cut entry may have been answered, however.
-        is_next = record.previous == last < record.seq and record.previous_term in (None, term)
-        continues_log = record.term == term or is_later_epoch(record.term, term) or self.ballot.unmerged_from > last
-        is_prepared = record.seq == 1 and self.ballot.floor == (record.term, 1)  # by a move, which writes no entry
-        if record.seq > last and not (is_next or is_prepared):
-            self._doubt("its log ends before the stored position")
-        if is_next or (self.ballot.unmerged_from and record.seq > last and (continues_log or is_cut)):
-            self.contents = max(self.contents, Contents.AHEAD)
-            self._ahead = (record.term, record.seq) if role_of(record.term) is LEADER else self._ahead
-            self.mark_dirty([ORIGINS, *(record.journal if is_next and not is_cut else [ALL_KEYS])], last + 1)
-        elif self.ballot.unmerged_from:
-            self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
-        else:  # the datastore's position is verified by its keys, so the log goes on from there
-            self._raise_floor()
-            self.log.reset([(record.term, record.seq)], record.seq)
-            self.commit = 0  # that entry may be of another history
-            self.mark_dirty(record.journal, record.seq + 1)
-
-    def _replay(self, seq: int) -> Job[None]:
-        """Replay the log into a datastore that has lost its last writes, or was restored from an older copy."""
-        log.warning("shard %s: the datastore is at entry %d of %d; replaying the log", self.name, seq, self.log.last)
-        self._raise_floor()
-        for page in self.log.pages(seq, self.commit):
-            if page[0].seq != seq + 1:
-                break
-            # The log has these entries, so the journal does not cover a kill before the result is checked.
-            keys = [key for entry in page for key in entry.keys if key not in self.dirty]
-            keys += [ALL_KEYS] if any(map(may_write_any_key, page)) else []
-            yield from self.before_replay(page) if page[0].seq > self.commit else ()
-            self.origins, _ = yield from self._execute(page, _lowest_first(self.dirty | dict.fromkeys(keys, seq + 1)))
-            seq = page[-1].seq
-            yield from self.datastore.save(self.record(page[-1].term, seq, (), self.origins))
-        if seq < self.log.last and self.ballot.unmerged_from:
-            self.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
-        elif seq < self.log.last:
-            self.log.detach(seq)
-
     # ---- a follower's changes
 
     def apply(self, entries: Sequence[Entry], packed: Sequence[bytes], is_partial: bool) -> Job[None]:
         """Apply and log entries. `is_partial`: a sync is scanning, so any key may be missing or stale."""
-        origins, confirmation = yield from self._execute(entries, self.dirty, is_partial)
+        origins, confirmation = yield from self.execute(entries, None, is_partial)
         self.log.append(entries, [*packed[:-1], confirmation + packed[-1]])
         self.origins = origins
 
-    def _execute(
-        self, entries: Sequence[Entry], stored_dirty: Dirty, is_partial: bool = False
+    def execute(
+        self, entries: Sequence[Entry], stored_dirty: Dirty | None, is_partial: bool = False
     ) -> Job[tuple[dict[int, int], bytes]]:
         """Apply entries to the datastore. Return the origins that include theirs, and the record's confirmation."""
         if self.contents is AHEAD:
@@ -423,20 +380,28 @@ class LocalCopy:
         term, seq, overwrites = entries[-1].term, entries[-1].seq, overwrites_in(entries)
         if seq > self.log.last and not self._cache:  # a replay stores its keys as dirty, and a cache has no snapshots
             journal.append(UNCHECKED)
+        skipped = self._skipped_keys(entries) if self.dirty and self.unconfirmed else self.dirty
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
-        applied = yield from self.datastore.apply(entries, self.dirty, record, is_partial)
+        applied = yield from self.datastore.apply(entries, skipped, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
-        if applied.replaced or applied.is_torn or applied.partial or not applied.dirty.keys() <= self.dirty.keys():
+        if applied.replaced or applied.is_torn or applied.partial or not applied.dirty.keys() <= skipped.keys():
             self.refusal = applied.refusal or self.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
-            for key, since in _lowest_first(applied.dirty).items():
+            for key, since in lowest_first(applied.dirty).items():
                 self.mark_dirty((key,), since)
             if applied.is_torn and self.has_position:  # it must not checkpoint that part; only a reload ends MIXED
                 self.contents = Contents.MIXED
                 self.mark_dirty((ORIGINS,), seq)
-            record = self.record(term, seq, journal, origins, None, overwrites)
+            record = self.record(term, seq, [key for key in journal if key != UNCHECKED], origins, None, overwrites)
             yield from self.datastore.save(record, applied.partial)
         return origins, CONFIRMS + record[-CHECKSUM_BYTES:]
+
+    def _skipped_keys(self, entries: Sequence[Entry]) -> Dirty:
+        """Return the dirty keys whose writes must not run. The results of the other ones become unconfirmed too."""
+        if keys := [key for key in self.dirty if key in self.unconfirmed]:
+            moved = [ALL_KEYS] if any(map(may_write_any_key, entries)) else []
+            self.mark_unconfirmed([*with_results(keys, linked_keys(entries)), *moved], entries[0].seq)
+        return {key: since for key, since in self.dirty.items() if key not in self.unconfirmed}
 
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
         """Take the values of the end of this log. Return the keys that the datastore has refused."""
@@ -466,7 +431,7 @@ class LocalCopy:
         if self.has_position:  # the record first: an acknowledgement must not be ahead of it
             yield from self.datastore.save(self._record(term, seq, (), contents, left, origins))
         self.contents, self.dirty, self.origins = contents, left, origins
-        self._ahead, self.unlogged = (self._ahead, self.unlogged) if left else (START, [])
+        self.ahead, self.unlogged = (self.ahead, self.unlogged) if left else (START, [])
         return [*refused, FUNCTIONS] if misses_functions else refused.keys()
 
     def roll_back(self, seq: int) -> Job[None]:
@@ -482,15 +447,11 @@ class LocalCopy:
             yield from self.datastore.pause()
         if seq + 1 < self.log.first:
             raise DatastoreTrouble("an entry that it has to undo is damaged", "wait for its full sync")
-        self.contents, self._ahead = max(self.contents, Contents.AHEAD), START
+        self.contents, self.ahead = max(self.contents, Contents.AHEAD), START
         self.mark_dirty([*sorted(keys), *(key for key, since in self.dirty.items() if since > seq)], seq + 1)
         yield from self.datastore.save(self.record(self.log.term_at(seq), seq, (), self.origins))
         self.log.truncate(seq)
         self.commit = min(self.commit, seq)
-
-
-def _lowest_first(dirty: Dirty) -> Dirty:
-    return {key: dirty[key] for key in sorted(dirty, key=dirty.__getitem__)}
 
 
 def _stored(dirty: dict[bytes, int]) -> dict[bytes, int]:

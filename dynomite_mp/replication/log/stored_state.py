@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("dynomite_mp.io")
 
 FORMAT: Final = 2
+ORIGINS: Final = RESERVED + b"origins"
+"""Among dirty keys: `origins` may name requests that the log does not have."""
 UNLISTED: Final = RESERVED + b"unlisted"
 """In a journal: ALL_KEYS stands for keys that had no room, and not for a flush."""
 T = TypeVar("T")
@@ -73,6 +75,10 @@ class Record(NamedTuple):
     def has_flush(self) -> bool:
         """For a cache: whether its transaction flushes."""
         return ALL_KEYS in self.journal and UNLISTED not in self.journal
+
+
+def lowest_first(dirty: dict[bytes, int]) -> dict[bytes, int]:
+    return {key: dirty[key] for key in sorted(dirty, key=dirty.__getitem__)}
 
 
 def without_keys(stored: bytes) -> bytes:

@@ -9,31 +9,17 @@ Invariants:
   not wait, because it puts its values of those keys into the log.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import KEYS, KIND, OVERWRITE, WRITES, Entry
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.log.jobs import Jobs
+from dynomite_mp.replication.log.linked_keys import linked_keys, with_results
 from dynomite_mp.replication.log.ports import Host
 from dynomite_mp.replication.log.stray_journal import STRAY
 
 CRASHED_ENTRIES: Final = 10_000  # so far back it looks if the script's job was interrupted
-
-
-def linked_keys(entries: Iterable[Entry]) -> list[Sequence[bytes]]:
-    """Return the keys of each write that may compute one key from another."""
-    writes = (write for entry in entries for operation in entry.operations for write in operation[WRITES])
-    return [write[KEYS] for write in writes if len(write[KEYS]) > 1 and write[KIND] != OVERWRITE]
-
-
-def with_results(keys: Iterable[bytes], linked: Iterable[Sequence[bytes]]) -> dict[bytes, None]:
-    found = dict.fromkeys(keys)
-    for group in linked:
-        if not found.keys().isdisjoint(group):
-            found |= dict.fromkeys(group)
-    return found
 
 
 class Strays:

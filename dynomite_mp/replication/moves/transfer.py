@@ -21,8 +21,8 @@ from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, KEYS, KIND, WRI
 from dynomite_mp.protocol.log.moves import Pull, Pulled
 from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.transaction_commands import words_in
+from dynomite_mp.replication.log.linked_keys import linked_keys, with_results
 from dynomite_mp.replication.log.local_copy import EXPIRED
-from dynomite_mp.replication.log.strays import linked_keys, with_results
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.replication.pager import PAGE_KEYS_MOST, Pager, in_transactions
 

@@ -95,7 +95,7 @@ def _interrupted_sync(run, machines):
 
 def _late_renewal(run, machines):
     """A key expires before the machine has applied its renewal. The datastore then returns to any of the transactions
-    that have dealt with that, and the log stays."""
+    that have dealt with that, and the log may lose its end."""
     world, machine, key = run.world, machines[0], b"{renewed%d}" % len(run.events)
     asked = world.leader_of(world.shards[0]) or machine
     run.ledger.keep(key, key)  # a valid value; the replicas must agree on whether it has expired
@@ -110,6 +110,9 @@ def _late_renewal(run, machines):
     run.switch_off(machine)
     world.run(0.01)
     machine.store.states = None
+    for disk in replica_disks(machine).values() if run.rng.random() < 0.4 else ():
+        machine.has_crashed, entries = True, disk.logs["entries"]
+        entries.truncate(max(entries.last - run.rng.randint(1, 4), entries.first - 1))
     run.damage(machine, lambda *_: setattr(machine.store, "keys", run.rng.choice(states)))
     return lambda: run.switch_on(machine)
 

@@ -90,7 +90,7 @@ def with_a_wipe():
 
 def without_doubt():
     """A replica that may have forgotten what it has acknowledged counts in clean elections."""
-    return mock.patch.object(LocalCopy, "_doubt", lambda *_: None)
+    return mock.patch.object(LocalCopy, "doubt", lambda *_: None)
 
 
 def with_founding_by_a_majority():
@@ -150,7 +150,7 @@ def without_reloading_expired_keys():
 
 def with_every_record_confirmed():
     """A follower trusts its record if the log has that entry."""
-    return mock.patch("dynomite_mp.replication.log.local_copy.confirms", lambda *_: True)
+    return mock.patch("dynomite_mp.replication.log.resume.confirms", lambda *_: True)
 
 
 RECOVERY_MUTANTS = {

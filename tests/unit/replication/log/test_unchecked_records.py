@@ -1,11 +1,17 @@
-"""A follower's datastore returns to an earlier transaction, and its log keeps all entries."""
+"""A follower's datastore returns to an earlier transaction, whatever its log has kept."""
+
+from itertools import product
 
 import pytest
 
+from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.log.ports import Limits
-from tests.sim.log.runs import ask, differences, settle
+from tests.kit.operations import Transaction
+from tests.sim.log.runs import ask, differences, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.store import Store
 from tests.sim.log.world import World
 
 RENEWALS = (["PERSIST {k}"], ["PERSIST {k}", "SADD {k} b"], ["SUNIONSTORE {k}copy {k}", "PERSIST {k}"])
@@ -59,9 +65,7 @@ def test_a_follower_reloads_a_renewed_key_from_every_earlier_state(commands, is_
 
 @pytest.mark.parametrize("lost_writes", [0, 2])
 def test_a_follower_stays_whole_if_it_has_checked_its_last_transaction(lost_writes):
-    world = World(1, 3)
-    world.start()
-    settle(world)
+    world = started()
     machines = leader, follower, _ = leader_first(world)
     states = follower.store.states = []
     for _ in range(3):
@@ -74,3 +78,81 @@ def test_a_follower_stays_whole_if_it_has_checked_its_last_transaction(lost_writ
     world.run(0.2)
     copy = replica_of(follower).copy
     assert (copy.contents, copy.dirty, stored(follower, "n")) == (Contents.EXACT, {}, b"3")
+
+
+def stop_all(world):
+    for machine in world.machines.values():
+        machine.kill()
+        machine.has_crashed = True
+    world.run(0.1)
+
+
+def entries_of(machine):
+    return machine.disk(machine.world.shards[0]).logs["entries"]
+
+
+@pytest.mark.parametrize("leads_alone", [False, True])
+@pytest.mark.parametrize("lost_entries", [0, 1, 2, 4])
+def test_a_whole_replica_is_elected_before_one_with_an_unchecked_record(lost_entries, leads_alone):
+    follower, states = renewed_too_late(["PERSIST {k}"], is_killed=False, later_writes=0)
+    world = follower.world
+    stop_all(world)
+    follower.store.keys = states[0]
+    entries_of(follower).truncate(entries_of(follower).last - lost_entries)
+    follower.start()
+    if leads_alone:
+        assert ask(follower, "INCR", "n") == 1
+    for machine in world.machines.values():
+        if machine is not follower:
+            machine.has_crashed = not leads_alone
+            machine.start()
+    settle(world)
+    assert [stored(one, "{k}") for one in world.machines.values()] == [{b"a"}] * 3
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_whole_replica_is_elected_before_a_leader_with_a_cut_log(is_interrupted):
+    world = started()
+    machines = leader, _, lagging = leader_first(world)
+    write(leader, ["INCR n"])
+    settle(world)
+    lagging.kill()
+    write(leader, ["INCR n"] * 3)
+    stop_all(world)
+    entries_of(leader).truncate(entries_of(leader).last - 2)
+    if is_interrupted:
+        values, key = leader.store.keys.values, RESERVED + world.shards[0].name.encode()
+        values |= {key: UNFINISHED_MARK + values[key], b"n": b"3"}
+    world.start()
+    settle(world)
+    assert ([stored(one, "n") for one in machines], world.counts["log_full_syncs"]) == ([b"4"] * 3, 0)
+
+
+@pytest.mark.parametrize(
+    ("damage", "restarts_after"), [*product(["flipped", "trimmed"], range(3)), ("cut", 0), ("cut", 1)]
+)  # a kill while it applies another replica's log leaves it ahead of its own, and the rest is only saved
+def test_the_last_copy_applies_whole_transactions_to_its_unconfirmed_keys(damage, restarts_after):
+    world = started()
+    machines = leader, survivor, third = leader_first(world)
+    write(leader, ["INCR other", "INCR {k}a"])
+    settle(world)
+    snapshot, entries, seq = survivor.store.snapshot(), entries_of(survivor), entries_of(survivor).last
+    for _ in range(5):
+        ask(leader, Transaction(((b"INCR", b"{k}a"), (b"INCR", b"{k}b"))), level="DC_QUORUM")
+    settle(world)
+    stop_all(world)
+    survivor.store.keys, leader.store, third.store = snapshot, Store(), Store()
+    if damage == "flipped":
+        entries.items[seq - entries.first] = b"damaged", 1
+    elif damage == "trimmed":
+        entries.trim(seq + 1, 0, 1 << 30)
+    else:
+        entries.truncate(seq - 2)
+    states = survivor.store.states = []
+    world.start()
+    if restarts_after:
+        assert world.run(5, lambda: len(states) == restarts_after, every_us=-1)
+        survivor.kill()
+        survivor.start()
+    settle(world)
+    assert [(stored(one, "{k}a"), stored(one, "{k}b")) for one in machines] == [(b"6", b"5")] * 3
