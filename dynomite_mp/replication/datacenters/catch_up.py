@@ -37,13 +37,13 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
-from dynomite_mp.replication.datacenters import old_keys, rollbacks
+from dynomite_mp.replication.datacenters import old_keys, rollbacks, rounds
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
 from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice, new_round
+from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -346,7 +346,7 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        self._round = new_round(mode, sources, logged, self._copy.origins, is_outdated=self._is_outdated)
+        self._round = rounds.new_round(mode, sources, logged, self._copy.origins, is_outdated=self._is_outdated)
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
