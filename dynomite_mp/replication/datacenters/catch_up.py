@@ -32,13 +32,14 @@ Invariants:
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.datacenters import old_keys, rollbacks, rounds
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
+from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
 from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
@@ -57,7 +58,6 @@ FILL, NOTICE = slot(Slot.FILL), slot(Slot.NOTICE)
 PAGES_AHEAD: Final = 8
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 ABSENT_SILENCES: Final = 4  # longer than an election
-Sources = dict[Shipper, RemoteStatus]
 
 
 class CatchUp:
@@ -70,6 +70,7 @@ class CatchUp:
         self._positions = positions
         self._shippers = {one.remote.place: one for one in shippers}
         self.floors = Floors(copy, positions, self._shippers)
+        self._fills = FillSources(env, copy, positions, shippers)
         self._round: Round | None = None
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
@@ -152,41 +153,27 @@ class CatchUp:
             self._left |= spread
         self._blocked, self.coming = [], {}
         if self._is_outdated:
-            sources = self._successors(sources)
+            sources = self._fills.of_datacenters(sources, self._fills.has_followed)
             has_heard = all(one.status for one in self._shippers.values())
             self._gives_up |= not sources and (has_heard or (self._may_be_first and not self._is_early))
-            whole = self._of_datacenters(sources, self._may_replace)
+            whole = self._fills.of_datacenters(sources, self._may_replace)
             self._blocked, sources = [] if whole or self._round else list(sources), whole
-        if is_filling and self._round is None and sources:
-            names = [one.remote.datacenter for one in self._shippers.values()]
-            own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
-            best = max(own, key=lambda name: len(own[name]) / names.count(name))
-            if len(own[best]) == names.count(best) or not self._is_early:
-                self._start(Mode.FILLS, own[best])
+        is_empty = (self._is_undecided or self._has_begun_fill) and not self._is_outdated
+        self._fills.reconsider(sources, is_empty=is_empty)
+        if is_filling and self._round is None and (best := self._fills.best(sources, needs_all=self._is_early)):
+            self._start(Mode.FILLS, best)
         elif not is_filling:
             self._choose(sources)
-        expects_source = self._is_undecided and (self._is_early or self.awaits_decision)
+        expects_source = self._is_undecided and (self._is_early or self.awaits_decision or bool(self._fills.awaited))
         self.is_filling = is_filling or self._awaits_pages() or expects_source
         self._has_served |= not self.is_filling
         if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
             self._busy_ms = now_ms
 
-    def _successors(self, sources: Sources) -> Sources:
-        """Return the sources of the datacenters that have followed a log that this shard has lost. A shard that has
-        started empty or outdated has not."""
-        place, since = self._positions.place, {self._positions.origin, *self._copy.origins}
-        return self._of_datacenters(sources, lambda _, status: old_keys.followed(status.origins, place, since) > 0)
-
     def _may_replace(self, shipper: Shipper, status: RemoteStatus) -> bool:
         own, positions = self._copy.origins, self._positions
         has_all = old_keys.has_held_writes(status.origins, positions.place, own, {positions.origin, *own})
         return has_all or shipper.remote.datacenter == self._preferred
-
-    def _of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
-        """Return the sources of the datacenters in which every shard passes that test."""
-        shippers = self._shippers.values()
-        missing = {one.remote.datacenter for one in shippers if not (one in sources and test(one, sources[one]))}
-        return {one: status for one, status in sources.items() if one.remote.datacenter not in missing}
 
     @property
     def _is_undecided(self) -> bool:
@@ -313,6 +300,8 @@ class CatchUp:
         if self._has_begun_fill and self._round is None and len(away) == len(self._shippers):
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
+        if self._round is None and (stuck := self._fills.diagnosis(away)):
+            return stuck
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
             return None
         names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
@@ -325,7 +314,9 @@ class CatchUp:
     def decide(self, order: Decide) -> None:
         if not (stuck := self.diagnosis()):
             return
-        self._gives_up |= bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
+        self._fills.lost.update(order.lost)
+        has_no_source = self._is_outdated or all(map(self.is_absent, self._shippers))
+        self._gives_up |= has_no_source and bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
         self._gives_up |= self._is_outdated and order.leader == self._env.me
         for one in self._blocked if self._round is None else ():
             if order.leader in one.remote.shard.members and self._is_outdated:

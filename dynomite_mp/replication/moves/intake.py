@@ -258,7 +258,8 @@ class Intake:
         if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):
             self._pull(source, ahead)
         yield from source.transfer.take(self._store, self._record, pull, pulled)
-        if self._is_full:  # a write shows whether that still holds
+        is_last_page = pull.cursor is not None and not source.transfer.is_scanning
+        if self._is_full or is_last_page:  # only the next write shows whether it is full now
             yield from self._store.save(self._record)
         taken_ms = self._host.monotonic_us() / 1000
         if pull.cursor is not None:

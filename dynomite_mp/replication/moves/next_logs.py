@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, entry_of
+from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.protocol.log.moves import Holding
 from dynomite_mp.replication.datacenters.homes import moves_in
@@ -146,6 +146,16 @@ def has_met_others(replica: Replica) -> bool:
         return True
     entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
     return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
+
+
+def has_only_later_writes(replica: Replica, switched_us: int) -> bool:
+    """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
+    while it reaches no peer."""
+    copy, first = replica.copy, next(map(entry_of, replica.copy.log.read(replica.copy.log.first, 0)), None)
+    if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:
+        return False
+    began_us = min(first.clock, copy.ballot.log_id or first.clock)
+    return began_us > switched_us > 0 and any(0 < origin < RESET for origin in copy.origins)
 
 
 def missed_ballot() -> bytes:

@@ -191,7 +191,7 @@ class MovingDisaster(Disaster):
                     self.damage(machine, DAMAGES["empty_datastore"])
                     self.switch_on(machine)
                     return
-                if (stuck := replica.remote_diagnosis()) and stuck.choices[-1].leader:
+                if (stuck := replica.remote_diagnosis()) and stuck.choices and stuck.choices[-1].leader:
                     choice = next((one for one in stuck.choices if one.leader.endswith("@dc1")), stuck.choices[-1])
                     if not choice.leader.endswith("@dc1") and self._waits_for_dc1():
                         continue

@@ -320,3 +320,47 @@ def test_racks_from_before_the_first_change_sync_or_report_the_loss(count, with_
     is_current = settle(world) == expected(changed=b"new")
     ballots = [replica.copy.ballot for one in world.members for replica in one.node.replicas.values()]
     assert (is_current, any(one.has_lost_writes for one in ballots)) == (count < 3, count == 3)
+
+
+@pytest.mark.parametrize("at", [0, 1], ids=["its keys have moved", "they have not"])
+def test_the_writes_of_a_new_disk_with_an_old_file_stay(at):
+    world, copies = changed((1, 1))
+    machine = list(copies)[at]
+    assert ask(machine, "INCRBY", "count", "10") == 10
+    settle(world)
+    machine.kill()
+    machine.stop_store()
+    heal = apart(world, [machine])
+    start([machine], empty([machine]))
+    world.run(4)
+    for key in ("count", *(f"added{number}" for number in NUMBERS)):
+        assert ask(machine, "INCR", key) == 1
+    heal()
+    assert settle(world) == expected(changed=b"new", added=b"1") | {b"count": b"11"}
+    assert world.misplaced() == []
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["it returns", "it is declared lost"])
+@pytest.mark.parametrize("remote", [(2, 1), (1, 2)], ids=["no majority", "half of the ring"])
+def test_an_empty_datacenter_waits_for_a_source_that_is_missing_a_node(remote, is_lost):
+    world = MovingWorld(1, 1, remote=[remote], delay_ms=10)
+    world.start()
+    first, second, absent = world.members
+    keys = [key.decode() for key in expected(key=0)]
+    for key in keys:
+        assert ask(first, "SET", key, "v", level="DC_QUORUM") == b"OK"
+    settle(world)
+    absent.kill()
+    world.run(2)
+    start(stop(world, "dc1"), empty([first]))
+    world.run(4)
+    assert None not in [ask(first, "GET", key) for key in keys]
+    (replica,) = first.node.replicas.values()
+    assert replica.remote_diagnosis().waits_for == [absent.member]
+    if is_lost:
+        for machine in (first, second):
+            machine.happen(machine.life, machine.node.decide, Decide([absent.member], "", False))
+        world.run(2)
+        assert [ask(first, "GET", key) for key in keys] == [second.store.keys.get(key.encode()) for key in keys]
+    absent.start()
+    assert settle(world) == expected(key=b"v")

@@ -1,0 +1,63 @@
+"""Where an empty shard gets its keys.
+
+Invariant: it serves no client while a reachable node shows that the keys are at a shard that cannot supply them yet.
+An operator can give those keys up. A cache does not wait, because it may miss any item.
+"""
+
+from collections.abc import Callable, Collection
+
+from dynomite_mp.protocol.log.entries import START
+from dynomite_mp.protocol.log.messages import RemoteStatus
+from dynomite_mp.replication.datacenters import old_keys
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
+from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+Sources = dict[Shipper, RemoteStatus]
+
+
+class FillSources:
+    def __init__(self, env: Environment, copy: LocalCopy, positions: Positions, shippers: Collection[Shipper]) -> None:
+        self._env, self._copy, self._positions, self._shippers = env, copy, positions, shippers
+        self.awaited: list[Shipper] = []
+        self.lost: set[str] = set()  # members
+
+    def of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
+        """Return the sources of the datacenters in which every shard passes that test."""
+        missing = {one.remote.datacenter for one in self._shippers if not (one in sources and test(one, sources[one]))}
+        return {one: status for one, status in sources.items() if one.remote.datacenter not in missing}
+
+    def has_followed(self, _: Shipper, status: RemoteStatus) -> bool:
+        """Return whether it has followed a log that this shard has lost. An empty or outdated shard has not."""
+        since = {self._positions.origin, *self._copy.origins}
+        return old_keys.followed(status.origins, self._positions.place, since) > 0
+
+    def best(self, sources: Sources, *, needs_all: bool) -> list[Shipper]:
+        """Return the sources of the most complete datacenter."""
+        names = [one.remote.datacenter for one in self._shippers]
+        own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
+        best = max(own, key=lambda name: len(own[name]) / names.count(name))
+        return own[best] if len(own[best]) == names.count(best) or not (needs_all or self.awaited) else []
+
+    def reconsider(self, sources: Sources, *, is_empty: bool) -> None:
+        self.awaited = []
+        if is_empty and self._copy.datastore.flush_rules is None:
+            is_replaced = any(self.has_followed(*source) for source in sources.items())
+            unled = (one for one in self._shippers if not (one.status or self.lost >= set(one.remote.shard.members)))
+            self.awaited = [one for one in unled if is_replaced or self._has_reachable_keys(one)]
+
+    def _has_reachable_keys(self, shipper: Shipper) -> bool:
+        statuses = (self._env.peers.status_of(one, shipper.remote.shard.name) for one in shipper.remote.shard.members)
+        return any(one and one.log_id and one.position > START for one in statuses)
+
+    def diagnosis(self, away: Collection[Shipper]) -> Diagnosis | None:
+        """There is no choice to give up keys that a reachable replica has. Requests fail over to that one."""
+        if not (shards := [one.remote.shard for one in self.awaited if one in away]):
+            return None
+        reason = "it is empty, and the remote shards with its keys have no majority; start or replace their nodes"
+        routes = self._env.peers.routes.keys()
+        dead = [one for shard in shards if routes.isdisjoint(shard.members) for one in shard.members]
+        absent = [one for shard in shards for one in shard.members if one not in routes]
+        return Diagnosis(reason, absent, [Choice("the keys that only those nodes have", dead)] if dead else [])
