@@ -252,15 +252,15 @@ class CommandContext:
         self.broadcasts.call((word, protocol, database, options, token, self.not_current()), ANSWER_S, reply.set_result)
         return await reply or error_line("call_lost")
 
-    async def copies(self, serial: int | None) -> tuple[int | None, int]:
+    async def copies(self, serial: int | None, *, counts_failover: bool = False) -> tuple[int | None, int]:
         """See LogService.copies."""
-        return next(map(tuple, await self.broadcasts.ask(OWN_NODE, "copies", serial)), (serial, 0))
+        return next(map(tuple, await self.broadcasts.ask(OWN_NODE, "copies", serial, counts_failover)), (serial, 0))
 
     async def until_logged(self) -> None:
         """Waits until the datastores have the overwrites that this node has acknowledged, at most for `timeout`."""
         serial, end_s = None, self.loop.time() + self.config.timeout / 1000
         while self.command_path.is_logged and self.loop.time() < end_s:
-            serial, copies = await self.copies(serial)
+            serial, copies = await self.copies(serial, counts_failover=True)
             if copies:
                 return
             await asyncio.sleep(LOGGED_POLL_S)

@@ -289,13 +289,18 @@ class LogService(LogHost):
         """See StoreLink.unanswered; one for each replica."""
         return [link.unanswered() for link in self._links.values()]
 
-    def copies(self, serial: int | None) -> tuple[int, int]:
+    def copies(self, serial: int | None, counts_failover: bool = False) -> tuple[int, int]:
         """How many racks have every write that this node had acknowledged when it returned `serial`, or has now.
 
-        Returns the serial number to ask with again, and that count."""
+        Returns the serial number to ask with again, and that count. With `counts_failover`, another datacenter that
+        can stand in for a shard counts as one rack."""
         outboxes, coordinators = self.node.outboxes, self.node.coordinators
         serial = outboxes.serial if serial is None else serial
-        return serial, min(len(one.in_sync) for one in coordinators) if outboxes.is_confirmed(serial) else 0
+        racks = (
+            len(one.in_sync) or int(counts_failover and one.forwarding is not None and one.forwarding.can_fail_over)
+            for one in coordinators
+        )
+        return serial, min(racks) if outboxes.is_confirmed(serial) else 0
 
     async def recall(self, command: bytes) -> bytes | None:
         """Return the reply to a write that has just got "outcome unknown", once a leader with a majority is reachable.
