@@ -214,6 +214,12 @@ class Status(NamedTuple):
     """While it has no leader: its last entry of an elected leader, if that is later than `position`."""
     can_fetch: bool = False
     """It has no leader, and could apply the entries of another replica's log."""
+    likely: Position = START
+    """With dirty keys: nothing shows that a value is wrong up to here."""
+
+    @property
+    def soundness(self) -> tuple[Position, Position]:
+        return max(self.likely, self.position), self.position
 
     @property
     def role(self) -> Role:

@@ -9,7 +9,7 @@ Invariants:
 - the later writes of these unconfirmed keys still run. Most of them are right, and may be the last copies.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESERVED
@@ -30,6 +30,13 @@ def entries_in(stored: list[bytes]) -> list[bytes]:
 
 def confirms(stored: bytes, checksum: bytes) -> bool:
     return stored.startswith(CONFIRMS + checksum)
+
+
+def unconfirmed_names(unconfirmed: set[bytes], dirty: Collection[bytes], stored: Collection[bytes]) -> list[bytes]:
+    """Return the names for a journal. `stored` are the record's dirty keys, where one name may stand for all."""
+    if unconfirmed.issuperset(dirty):
+        return [UNCONFIRMED + key for key in stored]
+    return [UNCONFIRMED + key for key in stored if key in unconfirmed and len(stored) == len(dirty)]
 
 
 def split_journal(journal: Sequence[bytes]) -> tuple[list[bytes], set[bytes]]:

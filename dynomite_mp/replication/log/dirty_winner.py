@@ -4,6 +4,8 @@ That happens when a datastore refuses part of a transaction, replays the log aft
 that is ahead. A leader would log its own values of those keys, and so replace them at a replica that has better ones.
 So the winner only passes its log on to that replica, which then leads. If it cannot, that replica sets aside the
 values that the winner deletes.
+
+Invariant: the value of a dirty key reaches another replica only in a checkpoint. A reload would make it look right.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,8 +40,10 @@ def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_cl
     if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
         return ""
     least = START if has_wrong_clock or copy.contents is Contents.MIXED else copy.position
-    able = [one for one, status in others.items() if status.position > least and _can_catch_up(copy, status)]
-    return max(able, key=lambda one: others[one].position, default="")
+    likely = max(copy.likely, copy.position)
+    better = {one: status for one, status in others.items() if status.position > least or status.likely > likely}
+    able = [one for one, status in better.items() if _can_catch_up(copy, status)]
+    return max(able, key=lambda one: others[one].soundness, default="")
 
 
 def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
@@ -78,7 +82,7 @@ class InterimLeader(Leader):
         """Return a job that answers the successor's fetch. Only the successor may reload keys. Any other replica would
         then look as whole as that one."""
         self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
-        return self._source.next_job()
+        return self._source.next_job(is_interim=True)
 
 
 def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> Job[None]:

@@ -147,7 +147,7 @@ def better_copies(winner: Status, voters: Mapping[str, Status]) -> list[str]:
     A winner without unmerged entries passes its log on as a leader instead; see dirty_winner.py."""
     able = {one: it for one, it in voters.items() if it.can_fetch and it.can_lead and winner.unmerged}
     behind = (one for one, it in able.items() if max(it.position, it.reach) < winner.logged)
-    return [one for one in behind if able[one].position > winner.position > START]
+    return [one for one in behind if able[one].soundness > winner.soundness and winner.position > START]
 
 
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
@@ -192,7 +192,7 @@ def _holding(status: Status) -> tuple[object, ...]:
     has_keys = status.remains, status.contents == Contents.UNKNOWN
     is_empty = status.contents == Contents.LOST and not status.remains  # a cache continues its log; see rebase.py
     logged = max(status.commit, status.acknowledged or START) if is_empty else START
-    return verified, status.position, max(status.position, status.reach), has_keys, logged, status.unmerged
+    return verified, status.soundness, max(status.position, status.reach), has_keys, logged, status.unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:

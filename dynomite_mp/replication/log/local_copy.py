@@ -27,7 +27,7 @@ from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role,
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, UNCONFIRMED
+from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, unconfirmed_names
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
@@ -163,6 +163,16 @@ class LocalCopy:
         return self.log.position_at(self.clean)
 
     @property
+    def likely(self) -> Position:
+        """See Status."""
+        if not (self.dirty and self.has_position):
+            return START
+        trusted = () if self.contents is Contents.MIXED else self.unconfirmed
+        wrong = next((since for key, since in self.dirty.items() if key not in trusted), UNLIMITED)
+        ahead = START if self.contents is Contents.EXACT else self.ahead
+        return max(self.log.position_at(min(wrong - 1, self.log.last)), ahead)
+
+    @property
     def acknowledged(self) -> Position | None:
         """Until the record has been read, the replica may have acknowledged every entry of its log."""
         is_known = self._has_read_record or self.ballot.is_partly_synced
@@ -234,7 +244,7 @@ class LocalCopy:
         base = -1 if self.ballot.has_prior_keys else self.ballot.base
         journal = [*journal, *self.carried] if self.carried else journal
         if dirty and self.unconfirmed:
-            journal = [*journal, *[UNCONFIRMED + key for key in _stored(dirty) if key in self.unconfirmed]]
+            journal = [*journal, *unconfirmed_names(self.unconfirmed, dirty, _stored(dirty))]
         stored = with_checksum((
             FORMAT, self.ballot.log_id, term, seq, min(seq, self.log.last), journal, contents, _stored(dirty), origins,
             self._remains, ahead, self.clock_ms, self.expired_ms, base, self.ballot.may_have_evicted,
@@ -384,7 +394,10 @@ class LocalCopy:
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
         applied = yield from self.datastore.apply(entries, skipped, record, is_partial)
         self.has_moved_keys |= applied.has_moved_keys
-        if applied.replaced or applied.is_torn or applied.partial or not applied.dirty.keys() <= skipped.keys():
+        if has_moved := applied.has_moved_keys and len(skipped) < len(self.dirty):
+            self.mark_unconfirmed([ALL_KEYS], entries[0].seq)
+        has_more = has_moved or not applied.dirty.keys() <= skipped.keys()
+        if applied.replaced or applied.is_torn or applied.partial or has_more:
             self.refusal = applied.refusal or self.refusal
             self.dirty = {key: since for key, since in self.dirty.items() if key not in applied.replaced}
             for key, since in lowest_first(applied.dirty).items():
@@ -399,8 +412,7 @@ class LocalCopy:
     def _skipped_keys(self, entries: Sequence[Entry]) -> Dirty:
         """Return the dirty keys whose writes must not run. The results of the other ones become unconfirmed too."""
         if keys := [key for key in self.dirty if key in self.unconfirmed]:
-            moved = [ALL_KEYS] if any(map(may_write_any_key, entries)) else []
-            self.mark_unconfirmed([*with_results(keys, linked_keys(entries)), *moved], entries[0].seq)
+            self.mark_unconfirmed(with_results(keys, linked_keys(entries)), entries[0].seq)
         return {key: since for key, since in self.dirty.items() if key not in self.unconfirmed}
 
     def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:

@@ -37,7 +37,8 @@ class MissingEntries:
     def _can_apply(self) -> bool:
         """A datastore that is ahead of its log would execute writes twice, or keep parts of transactions."""
         copy = self._copy
-        is_exact = copy.contents is Contents.EXACT and ALL_KEYS not in copy.dirty and not copy.ballot.has_prior_keys
+        knows_skipped = ALL_KEYS not in copy.dirty or ALL_KEYS in copy.unconfirmed
+        is_exact = copy.contents is Contents.EXACT and knows_skipped and not copy.ballot.has_prior_keys
         return is_exact and copy.ballot.is_member and copy.log.position_at(copy.log.last) > START
 
     @property

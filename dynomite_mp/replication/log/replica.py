@@ -143,6 +143,7 @@ class Replica(Jobs):
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
+            likely=copy.likely,
         )  # fmt: skip
         if self._is_open and not self._leader:
             whole = copy.log.detached or copy.log

@@ -6,11 +6,11 @@ import pytest
 
 from dynomite_mp.datastore.redis.script_journal import UNFINISHED_MARK
 from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.protocol.log.messages import AT_MAJORITY, Contents
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Transaction
 from tests.sim.log.runs import ask, differences, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.scripts import flush, leader_first, replica_of, stored
 from tests.sim.log.store import Store
 from tests.sim.log.world import World
 
@@ -156,3 +156,45 @@ def test_the_last_copy_applies_whole_transactions_to_its_unconfirmed_keys(damage
         survivor.start()
     settle(world)
     assert [(stored(one, "{k}a"), stored(one, "{k}b")) for one in machines] == [(b"6", b"5")] * 3
+
+
+def after_power_failure(seed, ends):
+    """Return the machines. Each has the datastore and the log that it had after so many writes."""
+    world = started(seed)
+    machines, states = leader_first(world), []
+    for text in ("INCR n", "SADD k a", "PEXPIRE k 2500", "PERSIST k", "SADD k b", "INCR n", "SADD k c"):
+        write(machines[0], [text])
+        world.run(0.11)
+        states.append([(one.store.snapshot(), entries_of(one).last) for one in machines])
+    stop_all(world)
+    for at, (machine, (in_datastore, in_log)) in enumerate(zip(machines, ends, strict=True)):
+        machine.store.keys = states[in_datastore - 1][at][0]
+        entries_of(machine).truncate(states[in_log - 1][at][1])
+    world.run(3)
+    world.start()
+    settle(world)
+    return machines
+
+
+@pytest.mark.parametrize("longest", [4, 6, 7])
+@pytest.mark.parametrize("others", [(4, 1), (4, 3), (4, 4), (5, 1), (5, 4)], ids=str)
+def test_a_late_replay_deletes_no_key_that_another_datastore_has(others, longest):
+    machines = after_power_failure(0, [(3, longest), others, others])
+    members = {b"a", *[b"b"] * (max(longest, *others) >= 5), *[b"c"] * (longest == 7)}
+    is_reported = any(replica_of(one).copy.ballot.has_lost_writes for one in machines)
+    assert not differences(machines[0].world)
+    assert b"a" in stored(machines[0], "k")
+    assert stored(machines[0], "k") == members or (is_reported and others[0] == others[1] + 1)
+
+
+def test_a_flush_costs_a_follower_with_unconfirmed_keys_no_full_sync():
+    world = started()
+    leader, follower, _ = leader_first(world)
+    write(leader, ["INCR n"] * 3)
+    settle(world)
+    follower.kill()
+    entries_of(follower).truncate(entries_of(follower).last - 2)
+    flush(leader, AT_MAJORITY)
+    follower.start()
+    settle(world)
+    assert (stored(follower, "n"), world.counts["log_full_syncs"]) == (None, 0)
