@@ -366,7 +366,7 @@ class Source:
         self._reading = 0
         self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
-        self._refused: set[str] = set()  # the replicas that need one of its dirty keys
+        self.refused: set[str] = set()  # the replicas that need one of its dirty keys
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
         self._retained: dict[str, tuple[int, float]] = {}  # an entry, and when it was asked for
@@ -402,7 +402,7 @@ class Source:
 
     def servable(self, statuses: Mapping[str, Status]) -> dict[str, Status]:
         """Return the other replicas that may be able to reload their keys from this one."""
-        refused = self._refused if self._copy.dirty else ()
+        refused = self.refused if self._copy.dirty else ()
         return {one: status for one, status in statuses.items() if one != self._env.me and one not in refused}
 
     def retain(self, reader: str, seq: int) -> None:
@@ -412,10 +412,10 @@ class Source:
     def end_scans(self) -> None:
         """End all scans. The datastore may have restarted, or is about to change without entries, so the cursors are
         void."""
-        self._scans, self._reading, self._refused = {}, 0, set()
+        self._scans, self._reading, self.refused = {}, 0, set()
 
     def note_reloaded(self, keys: Collection[bytes]) -> None:
-        self._refused.clear()
+        self.refused.clear()
         for member, scan in list(self._scans.items()):
             scan.reloaded.update(keys)
             if len(scan.reloaded) > RELOADED_MOST:
@@ -426,7 +426,7 @@ class Source:
         if fetch.number != self._reading and not (is_on_its_way and self._answered.get(member) == fetch.number):
             self.fetches[member] = fetch
 
-    def next_job(self, *, is_interim: bool = False) -> Job[None] | None:
+    def next_job(self) -> Job[None] | None:
         """Return a job that answers a fetch, or None. The caller's datastore must be the result of its log. If keys may
         have expired early there, it answers only reloads, which its successor needs in order to catch up."""
         if self.has_wrong_clock:
@@ -434,18 +434,15 @@ class Source:
         for member, fetch in self.fetches.items():
             is_reload = fetch.cursor is None and fetch.which == Keys.ALL and not fetch.only_missing
             if fetch.after <= self._copy.log.last and (is_reload or not self._copy.expired_ms):
-                return self._answer(member, self.fetches.pop(member), is_interim=is_interim)
+                return self._answer(member, self.fetches.pop(member))
         return None
 
-    def _answer(self, member: str, fetch: Fetch, *, is_interim: bool) -> Job[None]:
-        is_mixed, dirty = self._copy.contents is Contents.MIXED, self._copy.dirty
-        if is_mixed or (is_interim and not self._copy.expired_ms):  # its dirty keys are not the result of the log
-            keys = [key for key in fetch.keys if key.startswith(RESERVED) or not (key in dirty or ALL_KEYS in dirty)]
-            is_last = fetch.after == self._copy.log.last and all(key.startswith(RESERVED) for key in keys)
-            if (len(keys) < len(fetch.keys) and (is_mixed or is_last)) or (is_mixed and ALL_KEYS in dirty):
-                self._refused.add(member)
+    def _answer(self, member: str, fetch: Fetch) -> Job[None]:
+        if self._copy.contents is Contents.MIXED:  # an interim leader, whose dirty keys are not the result of the log
+            dirty = self._copy.dirty
+            if ALL_KEYS in dirty or any(key in dirty and not key.startswith(RESERVED) for key in fetch.keys):
+                self.refused.add(member)
                 return
-            fetch = fetch._replace(keys=keys)
         if self._copy.expired_ms and (yield from self._may_have_expired(fetch.keys)):
             if self.withholds_values:
                 return  # the receiver asks again

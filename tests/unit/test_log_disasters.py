@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+from tests.sim.log import power_cuts
 from tests.sim.log.disasters import problems_of
 from tests.sim.log.mutants import RECOVERY_MUTANTS
 
@@ -39,3 +40,7 @@ def test_a_mutant_without_one_rule_of_recovery_is_caught(name):
 
 def test_a_majority_that_was_declared_lost_returns_with_old_disks_after_a_partition():
     assert not problems_of(2463)
+
+
+def test_no_power_failure_silently_deletes_a_renewed_key_that_a_datastore_has():
+    assert {seed: problems for seed in range(60) if (problems := power_cuts.problems_of(seed))} == {}

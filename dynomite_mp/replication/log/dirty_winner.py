@@ -16,14 +16,16 @@ from dynomite_mp.protocol.log.entries import (
     EXPECT,
     KEYS,
     KIND,
+    MODIFY,
     NO_DEADLINE,
     OVERWRITE,
+    RELOAD,
     RESERVED,
     START,
     WRITES,
     Entry,
 )
-from dynomite_mp.protocol.log.messages import Contents, Requests, Role, Status, role_of
+from dynomite_mp.protocol.log.messages import Contents, Fetch, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
@@ -37,8 +39,6 @@ from dynomite_mp.replication.pager import fitting
 
 def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
     """Return the replica that has values which this one is missing, and can catch up from its log; or nothing."""
-    if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
-        return ""
     least = START if has_wrong_clock or copy.contents is Contents.MIXED else copy.position
     likely = max(copy.likely, copy.position)
     better = {one: status for one, status in others.items() if status.position > least or status.likely > likely}
@@ -47,6 +47,8 @@ def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_cl
 
 
 def _can_catch_up(copy: LocalCopy, status: Status) -> bool:
+    if not copy.has_position or copy.ballot.unmerged_from or role_of(copy.log.term) is Role.ISOLATED_LEADER:
+        return False
     term, seq = status.position
     worst = max(copy.contents, Contents.AHEAD)
     is_fit = status.can_lead and status.contents <= worst and not (status.unmerged or status.has_prior_keys)
@@ -62,6 +64,7 @@ class InterimLeader(Leader):
         super().__init__(env, shard, copy, source, term)
         self._successor = successor
         self._first = UNLIMITED
+        self._supplied: dict[bytes, int] = {}  # each key with the number of its first fetch
 
     @property
     def readable(self) -> tuple[str, ...]:
@@ -82,7 +85,19 @@ class InterimLeader(Leader):
         """Return a job that answers the successor's fetch. Only the successor may reload keys. Any other replica would
         then look as whole as that one."""
         self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
-        return self._source.next_job(is_interim=True)
+        if self._source.fetches and self._copy.contents is not Contents.MIXED and not self._copy.expired_ms:
+            self._withhold_dirty_keys(self._source.fetches.pop(self._successor))  # else the source decides
+        return self._source.next_job()
+
+    def _withhold_dirty_keys(self, fetch: Fetch) -> None:
+        """The successor keeps its own values of those. It is refused once it has everything else."""
+        dirty = self._copy.dirty
+        keys = [key for key in fetch.keys if key.startswith(RESERVED) or not (key in dirty or ALL_KEYS in dirty)]
+        firsts = {self._supplied.setdefault(key, fetch.number) for key in keys}
+        if len(keys) < len(fetch.keys) and fetch.after == self._copy.log.last and fetch.number not in firsts:
+            self._source.refused.add(self._successor)
+        else:
+            self._source.fetches[self._successor] = fetch._replace(keys=keys)
 
 
 def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> Job[None]:
@@ -122,7 +137,11 @@ def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int)
         for entry in (entry for entry in page if not deadlines.keys().isdisjoint(entry.keys)):
             deadlines |= {key: entry.present[key] for key in deadlines.keys() & entry.present}
             emptied = set[bytes]()
-            for kind, _, keys, command, _, deadline in (write for one in entry.operations for write in one[WRITES]):
+            for write in (write for one in entry.operations for write in one[WRITES]):
+                kind, _, keys, command, _, deadline = write
+                if len(keys) > 1 and kind == MODIFY:  # a result such as that of SUNIONSTORE has no deadline
+                    computed = {part[KEYS][0] for part in copy.datastore.by_key(write) if part[KIND] == RELOAD}
+                    deadlines |= dict.fromkeys(deadlines.keys() & computed, NO_DEADLINE)
                 if deadline > 0 or kind == OVERWRITE or (command and commands.sets_deadline(command)):
                     deadlines |= dict.fromkeys(deadlines.keys() & keys, deadline)
                     emptied.difference_update(keys)

@@ -881,8 +881,8 @@ class Replica(Jobs):
                 commit = highest_commit(self.shard, {**votes, me: own._replace(logged=end)})
                 is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
                 is_behind |= own.remains == Remains.PART or bool(own.remains and own.unmerged)  # it could not replay
-                replaces_better = own.is_dirty and any(one.position > own.position for one in votes.values())
-                is_behind |= replaces_better and not successor
+                has_better = any(one.position > own.position or one.soundness > own.soundness for one in votes.values())
+                is_behind |= own.is_dirty and has_better and not successor  # it replaces that replica's values
                 if is_behind and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
