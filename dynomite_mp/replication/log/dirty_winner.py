@@ -85,13 +85,15 @@ class InterimLeader(Leader):
         """Return a job that answers the successor's fetch. Only the successor may reload keys. Any other replica would
         then look as whole as that one."""
         self._source.fetches = {one: own for one, own in self._source.fetches.items() if one == self._successor}
-        if self._source.fetches and self._copy.contents is not Contents.MIXED and not self._copy.expired_ms:
-            self._withhold_dirty_keys(self._source.fetches.pop(self._successor))  # else the source decides
+        if self._source.fetches and self._copy.contents is not Contents.MIXED:  # the source refuses those itself
+            self._withhold_dirty_keys(self._source.fetches.pop(self._successor))
         return self._source.next_job()
 
     def _withhold_dirty_keys(self, fetch: Fetch) -> None:
         """The successor keeps its own values of those. It is refused once it has everything else."""
         dirty = self._copy.dirty
+        if self._copy.expired_ms and self._copy.contents is Contents.EXACT:  # the source marks each key that it reads
+            dirty = {key: since for key, since in dirty.items() if since <= self._copy.log.last}
         keys = [key for key in fetch.keys if key.startswith(RESERVED) or not (key in dirty or ALL_KEYS in dirty)]
         firsts = {self._supplied.setdefault(key, fetch.number) for key in keys}
         if len(keys) < len(fetch.keys) and fetch.after == self._copy.log.last and fetch.number not in firsts:
