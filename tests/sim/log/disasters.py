@@ -382,7 +382,7 @@ class Disaster:
         assert world.run(SETTLE_S, lambda: len(self.ledger.facts) == len(KEPT))
         for machine in machines:
             machine.count = self._count
-        for machine in machines[:3]:
+        for machine in [one for one in machines if one.datacenter == "dc1"][:3]:
             self._client(machine)
         self._watch()
         if "clock" in self.faults:
