@@ -363,10 +363,11 @@ class Source:
         self.fetches: dict[str, Fetch] = {}
         self.suppliers: Suppliers | None = None  # of a leader whose keys may have expired early, once it knows them
         self.may_have_changed: Callable[[], Job[bool]] | None = None  # see strays.py
+        self.is_interim = False  # its leader makes no checkpoint; see dirty_winner.py
         self._reading = 0
         self._began_ms = 0.0  # of the running read
         self._slow_ms = self._slow_until_ms = 0.0  # the duration of its longest recent read, and when that is forgotten
-        self.refused: set[str] = set()  # the replicas that need one of its dirty keys
+        self.refused: set[str] = set()  # the replicas that need a key that it cannot supply
         self._answered: dict[str, int] = {}
         self._scans: dict[str, Scan] = {}
         self._retained: dict[str, tuple[int, float]] = {}  # an entry, and when it was asked for
@@ -402,7 +403,7 @@ class Source:
 
     def servable(self, statuses: Mapping[str, Status]) -> dict[str, Status]:
         """Return the other replicas that may be able to reload their keys from this one."""
-        refused = self.refused if self._copy.dirty else ()
+        refused = self.refused if self._copy.dirty or self._copy.expired_ms else ()
         return {one: status for one, status in statuses.items() if one != self._env.me and one not in refused}
 
     def retain(self, reader: str, seq: int) -> None:
@@ -444,6 +445,9 @@ class Source:
                 self.refused.add(member)
                 return
         if self._copy.expired_ms and (yield from self._may_have_expired(fetch.keys)):
+            if self.is_interim:
+                self.refused.add(member)
+                return
             if self.withholds_values:
                 return  # the receiver asks again
             if self.suppliers and self.suppliers.may_lose:
@@ -490,7 +494,8 @@ class Source:
             return None
         has_jumped = jumps != env.clock_jumps or copy.expires_early > was_early
         is_mixed = copy.contents is Contents.MIXED
-        return None if has_jumped else values._replace(clock_ms=env.wall_ms(), is_mixed=is_mixed)
+        is_screened = copy.expired_ms and env.leads_while_ahead()  # `_answer` has dealt with the expired keys
+        return None if has_jumped else values._replace(clock_ms=0 if is_screened else env.wall_ms(), is_mixed=is_mixed)
 
     def send_in_parts(self, answer: Answer, send: Callable[[Answer], None]) -> Job[None]:
         parts = list(in_parts(answer.writes)) if answer.writes else [answer.writes]
@@ -506,7 +511,8 @@ class Source:
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
             keys = keys[: (yield from fitting(datastore, keys))]
         writes = yield from datastore.page_values(keys, fetch.is_portable, self._env.wall_ms())
-        if self._copy.expired_ms:  # the other followers may still have these keys, so the log checkpoints them
+        # The other followers may still have these keys, so the log checkpoints them.
+        if self._copy.expired_ms and not self.is_interim:
             self._copy.mark_dirty(keys, self._copy.log.last + 1)
         return writes + (yield from datastore.functions()) if FUNCTIONS in fetch.keys else writes
 

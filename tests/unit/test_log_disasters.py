@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from tests.sim.log import power_cuts
+from tests.sim.log import power_cuts, wrong_clocks
 from tests.sim.log.disasters import problems_of
 from tests.sim.log.mutants import RECOVERY_MUTANTS
 
@@ -44,3 +44,7 @@ def test_a_majority_that_was_declared_lost_returns_with_old_disks_after_a_partit
 
 def test_no_power_failure_silently_deletes_a_renewed_key_that_a_datastore_has():
     assert {seed: problems for seed in range(60) if (problems := power_cuts.problems_of(seed))} == {}
+
+
+def test_one_wrong_clock_costs_no_key_although_nodes_are_killed():
+    assert {seed: problems for seed in range(60) if (problems := wrong_clocks.problems_of(seed))} == {}

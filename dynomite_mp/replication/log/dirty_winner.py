@@ -92,8 +92,6 @@ class InterimLeader(Leader):
     def _withhold_dirty_keys(self, fetch: Fetch) -> None:
         """The successor keeps its own values of those. It is refused once it has everything else."""
         dirty = self._copy.dirty
-        if self._copy.expired_ms and self._copy.contents is Contents.EXACT:  # the source marks each key that it reads
-            dirty = {key: since for key, since in dirty.items() if since <= self._copy.log.last}
         keys = [key for key in fetch.keys if key.startswith(RESERVED) or not (key in dirty or ALL_KEYS in dirty)]
         firsts = {self._supplied.setdefault(key, fetch.number) for key in keys}
         if len(keys) < len(fetch.keys) and fetch.after == self._copy.log.last and fetch.number not in firsts:

@@ -111,6 +111,10 @@ class Environment:
     def clock_error_us(self) -> int:
         return 0 if self.irreplaceable else self.peers.clock_error_us(self._offset_us)
 
+    def leads_while_ahead(self) -> bool:
+        """Return whether the clock is ahead, and counts as right only because a shard needs this node."""
+        return bool(self.irreplaceable) and self.peers.clock_error_us(self._offset_us) > 0
+
     def clock_skews_us(self) -> dict[str, int]:
         return self.peers.skews_us(self._offset_us)
 

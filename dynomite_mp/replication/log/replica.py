@@ -23,7 +23,7 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.ipc.bulletin import DATASTORE_CLOCK, STALLED
 from dynomite_mp.protocol.log import messages
-from dynomite_mp.protocol.log.entries import SEQ, START, Position
+from dynomite_mp.protocol.log.entries import RESERVED, SEQ, START, Position
 from dynomite_mp.protocol.log.messages import (
     Contents,
     Decision,
@@ -60,7 +60,7 @@ from dynomite_mp.replication.log.election import (
     verdict,
 )
 from dynomite_mp.replication.log.election_timeout import Campaign, ElectionClock, TimedDisk
-from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.follower import HAS_FOREIGN_KEYS, Follower
 from dynomite_mp.replication.log.jobs import Jobs
@@ -82,7 +82,7 @@ HAS_OTHER_LOG: Final = (
 )
 
 AWAITS_EXPIRING_KEYS: Final = (
-    "this leader's clock may have been wrong, so it waits for %s to supply the keys with deadlines. Repair what "
+    "this node's clock may have been wrong, so it waits for %s to supply the keys with deadlines. Repair what "
     "`health` names there, or stop that node and run `recover` to give those keys up"
 )
 
@@ -115,7 +115,7 @@ class Replica(Jobs):
         self._election = ElectionClock(env.heartbeat_ms)  # for `_yields_ms` and `_may_stand_ms` too
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
-        self._has_foreign_log = self._has_opened = False
+        self._has_foreign_log = self._has_opened = self._leads_while_ahead = False
         self._touched: set[bytes] = set()  # see messages.Touch
 
     def _assert_invariants(self) -> None:
@@ -247,6 +247,8 @@ class Replica(Jobs):
         if self.copy.expires_early:
             return DATASTORE_CLOCK
         if self.copy.expired_ms and self._leader == self._env.me and (awaits := self._undecided(self.statuses())):
+            return AWAITS_EXPIRING_KEYS % ", ".join(awaits)
+        if not self._leader and (awaits := self._awaited_suppliers(self.statuses())):
             return AWAITS_EXPIRING_KEYS % ", ".join(awaits)
         if self.copy.expired_ms:
             return "a clock may have been wrong, so it is reloading the keys with deadlines; wait"
@@ -650,7 +652,10 @@ class Replica(Jobs):
             copy.note_early_expiry(self._env.stepped_back_from_ms)
         if (error_us or is_update) and copy.datastore.counts_by_node_clock:
             copy.note_early_expiry(UNLIMITED)
-        if 0 < copy.expired_ms < now_ms and not error_us:
+        was_ahead, self._leads_while_ahead = self._leads_while_ahead, self._env.leads_while_ahead()
+        if self._leads_while_ahead and not (was_ahead or copy.datastore.flush_rules):
+            copy.note_early_expiry(now_ms)
+        if 0 < copy.expired_ms < now_ms and not (error_us or self._leads_while_ahead):
             copy.expired_ms, self._env.has_update = 0, True
         if error_us or copy.expired_ms:
             self._set_readable(False)
@@ -726,6 +731,8 @@ class Replica(Jobs):
                 return False
         is_doubtful = role.is_elected and self.copy.expired_ms
         suppliers = self.source.suppliers = self._suppliers(statuses) if is_doubtful else None
+        if suppliers and suppliers.members and not suppliers.are_whole and self._has_right_rival(statuses):
+            return False  # as a follower, that replica would reload keys that have expired here
         role.awaits_successor = suppliers is None or bool(suppliers.members) or not self._can_lead
         if suppliers and suppliers.may_lose and not role.awaits_successor:
             self.copy.promise(has_lost_writes=True)
@@ -765,6 +772,30 @@ class Replica(Jobs):
         members = self._suppliers(statuses).members
         return [one for one in members if one not in statuses or not _is_fit(statuses[one], self._lesser_handicap)]
 
+    @property
+    def _would_log_expiries(self) -> bool:
+        """Whether a wrong clock may have expired its dirty keys. Its first entry would delete those everywhere."""
+        is_doubtful = self._handicap is Handicap.EXPIRED_EARLY
+        has_keys = is_doubtful and any(key == ALL_KEYS or not key.startswith(RESERVED) for key in self.copy.dirty)
+        return has_keys and self.copy.has_position and not (self._env.limits.is_cache or self.copy.datastore.evicts)
+
+    def _has_right_rival(self, statuses: dict[str, Status]) -> bool:
+        """Return whether its clock was ahead, and a replica with a right clock can win an election."""
+        if self._handicap is not Handicap.EXPIRED_EARLY:
+            return False
+        voters = {member: one for member, one in statuses.items() if one.can_vote and one.is_member}
+        right = (member for member, one in voters.items() if one.handicap < Handicap.EXPIRED_EARLY)
+        return any(voters[one].position > START and self._verdict(one, voters) for one in right)
+
+    def _awaited_suppliers(self, statuses: dict[str, Status]) -> list[str]:
+        """Return the replicas without which it does not stand for election, because they may have its dirty keys."""
+        if not self._would_log_expiries:
+            return []
+        if better_holder(self.copy, self.source.servable(statuses), has_wrong_clock=True):
+            return []
+        others = {member: one._replace(is_dirty=one.is_open) for member, one in statuses.items()}  # none can catch up
+        return self._undecided(others) if self._suppliers(others).are_whole else []
+
     def _suppliers(self, statuses: dict[str, Status]) -> expired_keys.Suppliers:
         is_cache = self._env.limits.is_cache or self.copy.datastore.evicts
         decision, expired_ms = self.copy.ballot.decision, self.copy.expired_ms
@@ -781,7 +812,8 @@ class Replica(Jobs):
             self._campaign = self._may_stand_ms = None
             return
         able = [member for member in voters if verdicts[member]]
-        if me in able and (self.copy.ballot.is_member or is_new(statuses[me])):
+        may_stand = me in able and not (self._has_right_rival(voters) or self._awaited_suppliers(statuses))
+        if may_stand and (self.copy.ballot.is_member or is_new(statuses[me])):
             # A replica whose datastore is behind its log would replace the others' values of its dirty keys.
             ranks = {one: (voters[one].logged == START, self._rank(one, voters)) for one in able}
             better = sum(rank > ranks[me] for rank in ranks.values())
@@ -889,6 +921,9 @@ class Replica(Jobs):
                     self._tasks.append(self._report_missing_values(self.copy.log.last))  # `commit` lags behind replies
             elif START < own.logged <= self.copy.ballot.floor and not (successor or self._env.limits.is_cache):
                 self._tasks.append(self._report_missing_values(self.copy.log.last))  # it has replayed its log late
+            holders = (one for one in self.statuses().values() if one.handicap < Handicap.EXPIRED_EARLY)
+            if self._would_log_expiries and not successor and any(one.position[SEQ] for one in holders):
+                self.copy.promise(has_lost_writes=True)
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
@@ -931,7 +966,7 @@ class Replica(Jobs):
                 self._set_leader("")
             if isinstance(role, Leader):
                 self._copier.stop()
-            self.source.suppliers = None
+            self.source.suppliers, self.source.is_interim = None, isinstance(role, InterimLeader)
             self.role, self._env.has_update = role, True
 
     def _set_leader(self, leader: str) -> None:
