@@ -774,10 +774,13 @@ class Replica(Jobs):
 
     @property
     def _would_log_expiries(self) -> bool:
-        """Whether a wrong clock may have expired its dirty keys. Its first entry would delete those everywhere."""
-        is_doubtful = self._handicap is Handicap.EXPIRED_EARLY
-        has_keys = is_doubtful and any(key == ALL_KEYS or not key.startswith(RESERVED) for key in self.copy.dirty)
-        return has_keys and self.copy.has_position and not (self._env.limits.is_cache or self.copy.datastore.evicts)
+        """Whether a wrong clock may have expired its dirty keys, or those that it has written alone. As the leader, it
+        would delete their values everywhere."""
+        copy = self.copy
+        if self._handicap is not Handicap.EXPIRED_EARLY or self._env.limits.is_cache or copy.datastore.evicts:
+            return False
+        has_dirty_keys = any(key == ALL_KEYS or not key.startswith(RESERVED) for key in copy.dirty)
+        return copy.has_position and (has_dirty_keys or messages.role_of(copy.log.term) is Role.ISOLATED_LEADER)
 
     def _has_right_rival(self, statuses: dict[str, Status]) -> bool:
         """Return whether its clock was ahead, and a replica with a right clock can win an election."""
@@ -812,7 +815,7 @@ class Replica(Jobs):
             self._campaign = self._may_stand_ms = None
             return
         able = [member for member in voters if verdicts[member]]
-        may_stand = me in able and not (self._has_right_rival(voters) or self._awaited_suppliers(statuses))
+        may_stand = me in able and not (self._has_right_rival(statuses) or self._awaited_suppliers(statuses))
         if may_stand and (self.copy.ballot.is_member or is_new(statuses[me])):
             # A replica whose datastore is behind its log would replace the others' values of its dirty keys.
             ranks = {one: (voters[one].logged == START, self._rank(one, voters)) for one in able}

@@ -52,7 +52,8 @@ def problems_of(seed):
         stopped.append(wrong)
     world.run(rng.choice((0, 1.2, 1.2)))
     steps = [behind.start, *(one.start for one in stopped), lambda: setattr(wrong, "clock_offset_us", 0)]
-    steps += [lambda: runs.send(rng.choice(machines), (b"INCR", b"n"), "DC_ONE", lambda *_: None)] * rng.randrange(2)
+    alone = b"SADD", rng.choice(LONG), b"alone"
+    steps += [lambda: runs.send(rng.choice(machines), alone, "DC_ONE", lambda *_: None)] * rng.randrange(2)
     for step in rng.sample(steps, len(steps)):
         step()
         world.run(rng.choice((0, 0.1, 1, 7)))
