@@ -231,6 +231,8 @@ class Disaster:
     def _count(self, name, amount=1):
         """A sync takes only milliseconds here, so it gets a burst of writes to race with."""
         self.world.counts[name] += amount
+        for delay_us in range(0, 20_000, 250) if name == "log_elections" and "clock" in self.faults else ():
+            self.world.at(delay_us, self._note_suppliers)  # a leader may decide within a millisecond
         for _ in range(BURST) if name == "log_full_syncs" and not self._is_over else ():
             self.world.at(self.rng.randrange(BURST * 700), self._write_once)
 
@@ -250,13 +252,18 @@ class Disaster:
             self.world.at(30_000, self._watch)
 
     def _watch_suppliers(self):
-        """A leader whose clock was ahead must report a possible loss if no other replica is whole."""
+        self._note_suppliers()
+        self.world.at(5000, self._watch_suppliers)
+
+    def _note_suppliers(self):
+        """A leader whose clock was ahead must report a possible loss if no other replica is whole, or if it has keys
+        that it cannot take from another one, because it has written them meanwhile."""
         world = self.world
         for shard in world.shards:
-            if (leader := world.leader_of(shard)) and leader.node.replicas[shard.name].copy.expired_ms:
+            if (leader := world.leader_of(shard)) and (own := leader.node.replicas[shard.name].copy).expired_ms:
                 others = (one for one in world.machines.values() if one.member in shard.members and one is not leader)
                 self._had_no_supplier |= not any(_can_supply(one, shard) for one in others)
-        world.at(5000, self._watch_suppliers)
+                self._had_no_supplier |= bool(own.dirty or own.ballot.unmerged_from)
 
     def _begin(self, name, machines):
         return OTHERS[name](self, machines) if name in OTHERS else runs.FAULTS[name](self.world, *machines)
