@@ -83,10 +83,12 @@ def main(argv: Sequence[str]) -> int:
             plan, count = PLANS.get(name, (name, DISASTER_SEEDS))
             seeds = range(options.first, options.first + (options.seeds or count))
             runs = zip(seeds, pool.map(problems_of, [plan] * len(seeds), seeds), strict=True)
-            failed = {seed: problems for seed, problems in runs if problems}
-            findings.check(not failed, f"{name}: {len(failed)} of {len(seeds)} seeds fail {list(failed) or ''}")
-            for seed in list(failed)[:SHOWN]:
-                print(f"seed {seed}", *failed[seed], sep="\n", flush=True)
+            failed: list[int] = []
+            for seed, problems in runs:
+                if problems:
+                    failed.append(seed)
+                    print(f"seed {seed}", *(problems if len(failed) <= SHOWN else ()), sep="\n", flush=True)
+            findings.check(not failed, f"{name}: {len(failed)} of {len(seeds)} seeds fail {failed or ''}")
         if "mutants" in options.only:
             for name, caught in zip(MUTANTS, pool.map(first_catch, MUTANTS), strict=True):
                 findings.check(caught, f"mutant {name}: {caught or f'not caught in {MUTANT_SEEDS} seeds'}")
