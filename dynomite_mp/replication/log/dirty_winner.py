@@ -101,12 +101,20 @@ class InterimLeader(Leader):
 
 
 def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> Job[None]:
-    """Keep a follower's values of the keys that are missing in the checkpoint of a leader that has lost writes."""
+    """Keep a follower's values of the keys in the checkpoint of a leader that has lost writes. A key that exists there
+    may have expired and been created again."""
     datastore = copy.datastore
     writes = (write for one in checkpoint.operations for write in one[WRITES])
     values = [(OVERWRITE, *write[1:]) for write in writes if write[KIND] == CHECKPOINT]
-    keys = sorted({write[KEYS][0] for write in values} - {write[KEYS][0] for write in existing(datastore, values)})
-    yield from _set_aside_values(env, copy, keys, are_conflicts=False)
+    kept = {write[KEYS][0] for write in existing(datastore, values)}
+    yield from _set_aside_values(env, copy, sorted({write[KEYS][0] for write in values} - kept), are_conflicts=False)
+    yield from _set_aside_values(env, copy, sorted(kept), are_conflicts=True)
+
+
+def set_aside_recreated(env: Environment, copy: LocalCopy, entries: Sequence[Entry]) -> Job[None]:
+    """Keep a follower's values of the keys that such a leader was missing when it wrote them alone."""
+    keys = {key for entry in entries if role_of(entry.term) is Role.ISOLATED_LEADER for key in entry.absent}
+    yield from _set_aside_values(env, copy, sorted(keys), are_conflicts=True)
 
 
 def set_aside_spoiled(env: Environment, copy: LocalCopy, entries: Sequence[Entry]) -> Job[None]:

@@ -143,11 +143,18 @@ def useful_logs(member: str, winners: Sequence[str], voters: Mapping[str, Status
 
 
 def better_copies(winner: Status, voters: Mapping[str, Status]) -> list[str]:
-    """Return the replicas that may have the winner's dirty keys, and will outrank it once they have applied its log.
-    A winner without unmerged entries passes its log on as a leader instead; see dirty_winner.py."""
+    """Return the replicas that may have the winner's dirty or expired keys, and will outrank it once they have applied
+    its log. A winner without unmerged entries passes its log on as a leader instead; see dirty_winner.py."""
     able = {one: it for one, it in voters.items() if it.can_fetch and it.can_lead and winner.unmerged}
-    behind = (one for one, it in able.items() if max(it.position, it.reach) < winner.logged)
-    return [one for one in behind if able[one].soundness > winner.soundness and winner.position > START]
+    behind = (one for one, it in able.items() if max(it.position, it.reach) < max(winner.logged, winner.position))
+    right = [one for one, it in able.items() if has_wrong_writes(winner) and it.handicap < winner.handicap]
+    sounder = [one for one, it in able.items() if it.soundness > winner.soundness and winner.position > START]
+    return [one for one in behind if one in right or one in sounder]
+
+
+def has_wrong_writes(status: Status) -> bool:
+    """Return whether it may have answered writes alone on keys that its clock had expired early."""
+    return bool(status.unmerged) and status.handicap == Handicap.EXPIRED_EARLY
 
 
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
@@ -192,7 +199,8 @@ def _holding(status: Status) -> tuple[object, ...]:
     has_keys = status.remains, status.contents == Contents.UNKNOWN
     is_empty = status.contents == Contents.LOST and not status.remains  # a cache continues its log; see rebase.py
     logged = max(status.commit, status.acknowledged or START) if is_empty else START
-    return verified, status.soundness, max(status.position, status.reach), has_keys, logged, status.unmerged
+    unmerged = -1 if has_wrong_writes(status) and verified > START else status.unmerged  # a merge corrects those
+    return verified, status.soundness, max(status.position, status.reach), has_keys, logged, unmerged
 
 
 def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:

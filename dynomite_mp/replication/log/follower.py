@@ -22,7 +22,7 @@ from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELO
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
-from dynomite_mp.replication.log.dirty_winner import set_aside_deleted
+from dynomite_mp.replication.log.dirty_winner import set_aside_deleted, set_aside_recreated
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
@@ -339,17 +339,23 @@ class Follower:
     def _apply(self, most: int) -> Job[None]:
         if self._joined.has_lost_writes:  # the leader's first entry has its dirty keys
             before = self._joined.terms[-1][FIRST_SEQ] - 1 - self._copy.log.last
-            most = min(most, before) if before > 0 else most
+            most = self._within_term(most)
             if not before and self._copy.has_position:
                 yield from set_aside_deleted(self._env, self._copy, entry_of(self._unapplied[0]))
         copy, copier, packed = self._copy, self._copier, self._take_unapplied(most)
         entries = [sliced_entry(one, Entry) for one in packed]
+        if self._joined.has_lost_writes and copy.has_position:
+            yield from set_aside_recreated(self._env, copy, entries)
         yield from copy.apply(entries, packed, not copier.is_idle and copier.goal is Goal.SYNC and copier.is_scanning)
         if (copy.ballot.has_prior_keys or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
             self._doubt_results(entries)
         if self._hand_over is not None:
             self._hand_over.note_applied([entry_of(one) for one in packed])
         self._note_applied(entries)
+
+    def _within_term(self, most: int) -> int:
+        counts = [first - 1 - self._copy.log.last for _, first in self._joined.terms]
+        return min([count for count in counts if 0 < count < most], default=most)
 
     def _take_unapplied(self, most: int) -> list[bytes]:
         packed: list[bytes] = []

@@ -1,6 +1,6 @@
 """A replica that has lost its datastore still has its log. The best remaining replica may be missing the end of that
 log, so it fetches and applies those entries before it stands for election. Likewise, a whole replica applies the
-longer log of one that has dirty keys and unmerged entries.
+longer log of one that has unmerged entries, and dirty keys or a clock that was ahead.
 
     best replica --FetchEntries(the end of its log)--> replica whose log is ahead of its position
                  <--Entries(the next ones, or none)--
@@ -50,8 +50,9 @@ class MissingEntries:
         """Ask the source with the newest log that may continue this one. Return whether there is such a source."""
         env, copy, before = self._env, self._copy, self.source
         own = copy.log.position_at(copy.log.last)
-        able = [one for one, status in sources.items() if status.logged > own and one not in self._refused]
-        self.source = max(able, key=lambda one: sources[one].logged) if able and self._can_apply else ""
+        ends = {one: max(it.logged, it.position if it.unmerged else START) for one, it in sources.items()}
+        able = [one for one, end in ends.items() if end > own and one not in self._refused]
+        self.source = max(able, key=ends.__getitem__) if able and self._can_apply else ""
         if self.source and not is_busy and (self.source != before or env.now_ms > self._asked_ms + env.heartbeat_ms):
             self._asked_ms = env.now_ms
             env.send(self.source, copy.name, FetchEntries(self._end, copy.ballot.base))

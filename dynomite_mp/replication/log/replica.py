@@ -50,6 +50,7 @@ from dynomite_mp.replication.log.election import (
     decisions_in,
     fencing_epoch,
     has_only_whole_log,
+    has_wrong_writes,
     highest_commit,
     is_detached,
     is_new,
@@ -811,10 +812,11 @@ class Replica(Jobs):
         me, now_ms, limits = self._env.me, self._env.now_ms, self._env.limits
         voters = {member: status for member, status in statuses.items() if status.can_vote and not status.leader}
         verdicts = {member: self._verdict(member, voters) for member in voters}
-        if self._awaits_entries([one for one in voters if verdicts[one] is Verdict.UNCLEAN], voters):
+        able = [member for member in voters if verdicts[member]]
+        are_wrong = all(has_wrong_writes(voters[one]) for one in able)
+        if self._awaits_entries([one for one in able if are_wrong or verdicts[one] is Verdict.UNCLEAN], voters):
             self._campaign = self._may_stand_ms = None
             return
-        able = [member for member in voters if verdicts[member]]
         may_stand = me in able and not (self._has_right_rival(statuses) or self._awaited_suppliers(statuses))
         if may_stand and (self.copy.ballot.is_member or is_new(statuses[me])):
             # A replica whose datastore is behind its log would replace the others' values of its dirty keys.

@@ -102,3 +102,27 @@ def test_a_replica_with_an_unread_clock_supplies_one_with_a_wrong_clock(wrong_ms
     }
     found = suppliers(world.shards[0], statuses, Decision(), joined_doubts(wrong_ms, UNREAD_CLOCK_MS), is_cache=False)
     assert found.members == [follower.member] * awaited
+
+
+@pytest.mark.parametrize("fault", ["absent", "new disk", "power", "both alone"])
+def test_writes_that_were_answered_alone_replace_no_value_that_another_replica_has(fault):
+    world, leader, current, behind = with_expired_leader(0)
+    if fault == "both alone":
+        behind.start()
+        assert ask(behind, "INCR", "own") == 1
+        behind.kill()
+    leader.start()
+    assert [ask(leader, "INCR", "n"), ask(leader, "SET", "k", "mine", "NX")] == [1, b"OK"]
+    current.has_crashed = behind.has_crashed = fault == "power"
+    if fault in ("new disk", "both alone"):
+        current.store, current.disks = Store(), {}
+    behind.start()
+    world.run(3 if fault == "absent" else 0)
+    current.start()
+    world.run(3)
+    settle(world)
+    is_reported = any(replica_of(one).copy.ballot.has_lost_writes for one in world.machines.values())
+    if fault == "both alone":
+        assert is_reported and sum(name[0] == "set aside as a conflict" for name in world.counts) == 2
+    else:
+        assert (stored(leader, "n"), stored(leader, "k"), is_reported) == (b"6", b"5", False)
