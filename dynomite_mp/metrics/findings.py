@@ -164,7 +164,7 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
         for name, one in survey.responses.items()
         if one.report
     }
-    median = sorted(bounds, key=lambda name: sum(bounds[name]))[len(bounds) // 2]
+    median = sorted(bounds, key=lambda name: sum(bounds[name]))[(len(bounds) - 1) // 2]  # a tie blames the later
     median_lowest_ms, median_highest_ms = bounds[median]
     others = "the others" if len(bounds) > 2 else f"that of {survey.address(median)}"
     for name, (lowest_ms, highest_ms) in bounds.items():
