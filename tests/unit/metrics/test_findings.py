@@ -101,6 +101,11 @@ def test_a_slow_answer_is_no_wrong_clock() -> None:
     assert judged(replace(survey({}), responses={**survey({}).responses, C: slow})) == ("healthy", [])
 
 
+def test_the_later_of_two_clocks_is_blamed() -> None:
+    _, findings = judged(survey({B: {"wall_ms": 900_000}, C: None}))
+    assert [nodes for check, nodes in findings if check == "clock"] == [(B,)]
+
+
 def test_different_versions_are_only_noted() -> None:
     assert judged(survey({C: {"version": "2"}})) == ("healthy", [("version", ())])
 
