@@ -29,10 +29,10 @@ from dynomite_mp.protocol.log.messages import Contents, Fetch, Requests, Role, S
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.hand_over import existing
 from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
+from dynomite_mp.replication.log.merges import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import fitting
 

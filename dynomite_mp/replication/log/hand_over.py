@@ -30,7 +30,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS, Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
@@ -62,11 +62,10 @@ from dynomite_mp.protocol.log.messages import (
     Replies,
 )
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
-from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.merges import Values
+from dynomite_mp.replication.log.merges import Values, existing
 from dynomite_mp.replication.log.renewals import SentLifetimes
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
@@ -244,7 +243,7 @@ class HandOver:
             self._doubt(keys)
 
     def _doubt(self, keys: Collection[bytes]) -> None:
-        """Report keys that need their whole values, which a replica without a position may not have."""
+        """Report keys that need their whole values, which this replica may not have."""
         if keys and self._sets_aside:
             self._doubtful += [key for key in dict.fromkeys(keys) if key not in self._doubted]
             self._env.host.count("log_incomplete_merges", not self._doubted)
@@ -281,6 +280,12 @@ class HandOver:
         """By how much this node's clock is ahead of the leader's, if the datastore's deadlines depend on that."""
         is_relative = self._copy.datastore.counts_by_node_clock
         return self._env.clock_skews_us().get(self._leader, 0) // 1000 if is_relative else 0
+
+    @property
+    def _expired_ms(self) -> int:
+        """See Values. A missing key may then have expired, and its writes with it."""
+        known_ms = 0 if self._copy.expired_ms == UNREAD_CLOCK_MS else self._copy.expired_ms
+        return max(known_ms, self._env.wall_ms() if self._env.clock_error_us() > 0 else 0) if self._sets_aside else 0
 
     @property
     def _doubts_deadlines(self) -> bool:
@@ -410,6 +415,10 @@ class HandOver:
         elif is_wanted and self._replaced and self._env.peers.is_current(self._leader):
             replaced = {key: self._replaced[key] for key in keys if key in self._replaced}
             payload = self._source, writes, timestamps, False, replaced
+        elif is_wanted and (expired_ms := self._expired_ms):
+            self._doubt(sorted(set(keys) - {write[KEYS][0] for write in existing(datastore, writes)}))
+            lifetimes = self._lifetimes.of(keys, self._began_at)
+            payload = self._source, *Values(writes, timestamps, lifetimes=lifetimes, expired_ms=expired_ms)
         elif is_wanted and (lifetimes := self._lifetimes.of(keys, self._began_at)):
             payload = self._source, *Values(writes, timestamps, lifetimes=lifetimes)
         else:  # a leader of release 0.3.0 does not check which keys it has
@@ -462,12 +471,6 @@ class HandOver:
         """Return the timestamp of a value to hand over. A copied value loses a tie: the leader has then merged that
         write, and its value has both sides' writes."""
         return max(timestamp - 1, 0) if seq <= self._unsure_through else timestamp
-
-
-def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
-    """Return the values without the deletions that stand for missing keys."""
-    is_removal = datastore.conflicts().is_removal
-    return [write for own in by_first_key(values).values() if len(own) > 1 or not is_removal(own[0]) for write in own]
 
 
 def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:

@@ -38,6 +38,8 @@ class Values(NamedTuple):
     is_doubtful: bool = False
     """The sender may or may not have written them. They are only compared."""
     lifetimes: Mapping[bytes, Lifetime] = {}
+    expired_ms: int = 0
+    """The sender's clock may have expired keys with deadlines up to this time early."""
 
 
 @dataclass(slots=True)
@@ -190,7 +192,8 @@ class Merges:
         if unordered and not rules:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
-        for key, timestamp in timestamps.items():
+        kept = set() if rules else (yield from self._outliving(merge, values, batch.started_us // 1000))
+        for key, timestamp in (one for one in timestamps.items() if one[0] not in kept):
             value, own, reply = [write for write in values.writes if write[KEYS][0] == key], None, None
             if key in values.lifetimes and value:
                 own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
@@ -202,6 +205,20 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
+
+    def _outliving(self, merge: Merge, values: Values, now_ms: int) -> Job[set[bytes]]:
+        """Return the keys that exist here, and whose values at the sender may be the result of an expiry. Such a value
+        is not newer than this side's, so it is set aside."""
+        datastore, theirs = self._copy.datastore, by_first_key(values.writes)
+        lifetimes = ((key, Lifetime(*one)) for key, one in values.lifetimes.items())
+        keys = {key for key, one in lifetimes if one.has_expired(now_ms) and not (one.began_us or one.changed_us)}
+        if values.expired_ms and theirs:  # a write of this side may have removed the deadline
+            keys.update(filter(merge.is_concurrent, theirs))
+            keys.update((yield from datastore.expiring(list(theirs), values.expired_ms)))
+        keys.difference_update((yield from datastore.missing(sorted(keys))) if keys else ())
+        if given_up := existing(datastore, [write for write in values.writes if write[KEYS][0] in keys]):
+            set_aside(given_up, self._env, are_conflicts=True)
+        return keys
 
     def _renewed(self, merge: Merge, value: list[Write], lifetime: Lifetime, now_ms: int) -> Job[list[Write] | None]:
         """See Merge.renewed."""
@@ -236,6 +253,12 @@ class Merges:
         if self._env.remote and (misses := later.misses()):
             batch.add(self._executor.prepare_writes(misses), origin, number, later.timestamp, reply, name)
         batch.has_commands = True
+
+
+def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
+    """Return the values without the deletions that stand for missing keys."""
+    is_removal = datastore.conflicts().is_removal
+    return [write for own in by_first_key(values).values() if len(own) > 1 or not is_removal(own[0]) for write in own]
 
 
 def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:

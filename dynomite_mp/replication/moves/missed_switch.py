@@ -42,7 +42,7 @@ from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
-from dynomite_mp.replication.log.hand_over import existing
+from dynomite_mp.replication.log.merges import existing
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.shards import Shard

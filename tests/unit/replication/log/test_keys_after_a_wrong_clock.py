@@ -5,7 +5,8 @@ import pytest
 from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS
 from dynomite_mp.protocol.log.messages import Decision, Handicap
 from dynomite_mp.replication.log.expired_keys import joined_doubts, suppliers
-from tests.sim.log.runs import ask, differences, send, settle, started
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.runs import ask, differences, partition, send, settle, started
 from tests.sim.log.scripts import leader_first, replica_of, stored
 from tests.sim.log.store import Store
 
@@ -126,3 +127,32 @@ def test_writes_that_were_answered_alone_replace_no_value_that_another_replica_h
         assert is_reported and sum(name[0] == "set aside as a conflict" for name in world.counts) == 2
     else:
         assert (stored(leader, "n"), stored(leader, "k"), is_reported) == (b"6", b"5", False)
+
+
+@pytest.mark.parametrize("cause", ["corrected clock", "clock still ahead", "overflow", "right clock"])
+def test_a_key_that_has_expired_only_at_the_minority_stays(cause):
+    world = started(limits=Limits(log_bytes=3000, recent_bytes=1000) if cause == "overflow" else None)
+    leader, alone, _ = leader_first(world)
+    for key in ("both", "{k}old"):
+        ask(leader, "SET", key, "a", "PX", 4000 if cause == "right clock" else 200_000, level="DC_QUORUM")
+    ask(leader, "SET", "{k}lasting", "a", level="DC_QUORUM")
+    settle(world)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    assert [ask(leader, *one.split(), level="DC_QUORUM") for one in ("APPEND both b", "PERSIST both")] == [2, 1]
+    writes = "APPEND both c", "RENAME {k}old {k}new", "RENAME {k}lasting {k}moved"
+    assert [ask(alone, *one.split()) for one in writes] == [2, b"OK", b"OK"]
+    for _ in range(60 if cause == "overflow" else 0):
+        ask(alone, "INCR", "filler")
+    alone.clock_offset_us = 0 if cause == "right clock" else 300_000_000
+    world.run(3)
+    assert ask(alone, "EXISTS", "both") == ask(alone, "EXISTS", "{k}new") == 0
+    alone.clock_offset_us *= cause == "clock still ahead"
+    heal()
+    world.run(2)
+    alone.clock_offset_us = 0
+    settle(world)
+    is_wrong = cause != "right clock"
+    values = [stored(alone, key) for key in ("both", "{k}old", "{k}lasting", "{k}moved")]
+    assert values == [b"ab", b"a" if is_wrong else None, None, b"a"] and not differences(world)
+    assert replica_of(alone).copy.ballot.has_lost_writes == bool(alone.lost_writes) == is_wrong
