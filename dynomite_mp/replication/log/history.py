@@ -217,6 +217,11 @@ class Merge:
         for key in passed - self._missing:  # one entry has emptied it and filled it again
             self._loaded[key].note_emptied()
 
+    def has_renewed(self, key: bytes) -> bool:
+        """Return whether this side has changed the deadline of the key's present value."""
+        deadlines = self._deadlines_of(key)
+        return deadlines.changed_us > deadlines.overwritten_us
+
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
         """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""
         if self.is_complete or not lifetime.renews_shared or self._dropped_row(key).replaced_after(self._since):

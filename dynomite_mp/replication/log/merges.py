@@ -192,6 +192,7 @@ class Merges:
         if unordered and not rules:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
+        replaced: list[bytes] = []
         kept = set() if rules else (yield from self._outliving(merge, values, batch.started_us // 1000))
         for key, timestamp in (one for one in timestamps.items() if one[0] not in kept):
             value, own, reply = [write for write in values.writes if write[KEYS][0] == key], None, None
@@ -205,6 +206,10 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
+                replaced += [key] if values.expired_ms or (not (rules or reply) and merge.has_renewed(key)) else []
+        for key in replaced:  # the sender may have lost their contents by an expiry that this side has not seen
+            if ours := existing(datastore, (yield from datastore.values([key], False, self._env.wall_ms()))):
+                set_aside(ours, self._env, are_conflicts=True)
 
     def _outliving(self, merge: Merge, values: Values, now_ms: int) -> Job[set[bytes]]:
         """Return the keys that exist here, and whose values at the sender may be the result of an expiry. Such a value

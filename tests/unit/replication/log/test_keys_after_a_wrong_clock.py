@@ -156,3 +156,24 @@ def test_a_key_that_has_expired_only_at_the_minority_stays(cause):
     values = [stored(alone, key) for key in ("both", "{k}old", "{k}lasting", "{k}moved")]
     assert values == [b"ab", b"a" if is_wrong else None, None, b"a"] and not differences(world)
     assert replica_of(alone).copy.ballot.has_lost_writes == bool(alone.lost_writes) == is_wrong
+
+
+@pytest.mark.parametrize("is_wrong", [False, True], ids=["renewed at the majority", "a deadline from the minority"])
+def test_a_value_is_set_aside_before_one_from_after_an_expiry_replaces_it(is_wrong):
+    world = started()
+    leader, alone, _ = leader_first(world)
+    ask(leader, "SET", "{k}", "precious", *(() if is_wrong else ("PX", 4000)), level="DC_QUORUM")
+    settle(world)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    if is_wrong:
+        assert [ask(alone, "RENAME", "{k}", "{k}x"), ask(alone, "PEXPIRE", "{k}x", 200_000)] == [b"OK", 1]
+        alone.clock_offset_us = 300_000_000
+    else:
+        assert [ask(leader, "APPEND", "{k}", "!"), ask(leader, "PERSIST", "{k}")] == [9, 1]
+    world.run(3)
+    assert ask(alone, "APPEND", "{k}x" if is_wrong else "{k}", "z") == 1
+    alone.clock_offset_us = 0
+    heal()
+    settle(world)
+    assert any(name[0] == "set aside as a conflict" and b"precious" in name[1] for name in world.counts)
