@@ -61,6 +61,7 @@ class MoveHost:
         machine, self.is_wanted = self._machine, is_wanted
         if not is_wanted and self.connection is not None:
             self.connection.is_open, self.connection = False, None
+            machine.mover.steps.on_datastore(False)
         elif is_wanted and self.connection is None and machine.is_store_up:
             connection = self.connection = Connection()
             up = lambda: connection.is_open and machine.mover.steps.on_datastore(True)  # noqa: E731
