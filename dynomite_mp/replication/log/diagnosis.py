@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from dynomite_mp.protocol.log.entries import SEQ, START
-from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, Status
-from dynomite_mp.replication.log.election import awaited, best, is_new, newer
+from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Role, Status
+from dynomite_mp.replication.log.election import awaited, best, is_new, newer, verdict
 from dynomite_mp.replication.log.shards import Shard
 
 
@@ -30,6 +30,9 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     if leader is not None and foreign and len(statuses) - len(foreign) < shard.majority and leader.position > START:
         reason = "a datastore has keys that are not from this cluster; see `health` for how to import and empty it"
         return Diagnosis(reason, foreign, [])
+    stalled = [one for one, own in statuses.items() if leader and _stalls(own, leader)]
+    if len(statuses) - len(stalled) < shard.majority <= len(statuses):
+        return Diagnosis("too few followers apply the log, and a datastore may hang; see `health`", stalled, [])
     if absent := awaited(shard, statuses, decision):
         following = (one.is_member and one.epoch == leader.epoch for one in statuses.values() if leader)
         if leader is not None and (leader.has_quorum or all(following)):
@@ -39,6 +42,10 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
         if all(map(is_new, statuses.values())):
             reason = "no reachable replica has a log, and only all replicas together may start one"
             return Diagnosis(reason, absent, [Choice("any keys that those nodes have", absent)])
+        winners = (own for one, own in statuses.items() if verdict(shard, one, statuses, decision))
+        if leader is None and {own.handicap for own in winners} == {Handicap.EXPIRED_EARLY}:
+            reason = "the best replica's clock was ahead, and no reachable replica has its keys with deadlines"
+            return Diagnosis(reason, absent, [Choice("the keys with deadlines that only those nodes have", absent)])
         reason = "no reachable replica is known to have every committed write"
         if len(statuses) < shard.majority:
             reason = "most replicas are unreachable"
@@ -58,6 +65,11 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     if any(statuses[one].remains == Remains.ELSEWHERE for one in rivals):
         reason = "`servers` has changed, and the new datastores lack the shard's writes; correct it if it is wrong"
     return Diagnosis(reason, (), choices)
+
+
+def _stalls(follower: Status, leader: Status) -> bool:
+    is_explained = follower.can_lead or follower.remains or follower.handicap or not follower.is_open
+    return not is_explained and max(follower.position, leader.commit) < leader.position
 
 
 def _left_by(statuses: Mapping[str, Status]) -> str:

@@ -1,0 +1,17 @@
+from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.scripts import leader_first, replica_of
+
+
+def test_recover_names_the_followers_whose_datastores_hang():
+    world = started()
+    leader, *followers = leader_first(world)
+    for machine in followers:
+        machine.pause_store(True)
+    assert ask(leader, "INCR", "n", level="DC_QUORUM") != 1
+    world.run(5)
+    stuck = replica_of(leader).diagnosis()
+    assert sorted(stuck.waits_for) == sorted(one.member for one in followers) and not stuck.choices
+    for machine in followers:
+        machine.pause_store(False)
+    settle(world)
+    assert replica_of(leader).diagnosis() is None
