@@ -133,7 +133,7 @@ class HandOver:
         self._unsent: list[Entry] | None = None  # a page whose job was interrupted
         self._flying_bytes = 0
         self._written: dict[bytes, int] = {}  # the timestamp of each key's last write
-        self._replaced: dict[bytes, int] = {}  # of a cache whose log has overflowed: see Change.replaced_us
+        self._replaced: dict[bytes, int] = {}  # if the log has overflowed: see Change.replaced_us
         self._wanted: dict[bytes, None] = {}
         self._page_keys = PAGE_KEYS_FIRST
         self._listed: list[bytes] = []  # by the scan, and not yet sent
@@ -351,9 +351,9 @@ class HandOver:
         yield from self._copy.datastore.pause()
 
     def _note_replacements(self, operations: Sequence[Operation]) -> None:
-        if self._has_gap and (rules := self._copy.datastore.flush_rules):
-            for _, _, timestamp, _, writes, _ in operations:
-                self._replaced |= {key: timestamp for write in filter(rules.replaces, writes) for key in write[KEYS]}
+        replaces = (self._copy.datastore.flush_rules or self._copy.log.changes).replaces
+        for _, _, timestamp, _, writes, _ in operations if self._has_gap else ():
+            self._replaced |= {key: timestamp for write in filter(replaces, writes) for key in write[KEYS]}
 
     def _outlives_flush(self, key: bytes) -> bool:
         rules = self._copy.datastore.flush_rules
@@ -412,15 +412,8 @@ class HandOver:
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         if is_conditional and self._env.peers.is_current(self._leader):
             payload = additions(datastore, self._source, writes)
-        elif is_wanted and self._replaced and self._env.peers.is_current(self._leader):
-            replaced = {key: self._replaced[key] for key in keys if key in self._replaced}
-            payload = self._source, writes, timestamps, False, replaced
-        elif is_wanted and (expired_ms := self._expired_ms):
-            self._doubt(sorted(set(keys) - {write[KEYS][0] for write in existing(datastore, writes)}))
-            lifetimes = self._lifetimes.of(keys, self._began_at)
-            payload = self._source, *Values(writes, timestamps, lifetimes=lifetimes, expired_ms=expired_ms)
-        elif is_wanted and (lifetimes := self._lifetimes.of(keys, self._began_at)):
-            payload = self._source, *Values(writes, timestamps, lifetimes=lifetimes)
+        elif is_wanted and self._env.peers.is_current(self._leader):
+            payload = self._source, *self._with_history(writes, timestamps)
         else:  # a leader of release 0.3.0 does not check which keys it has
             payload = self._source, datastore.if_absent(writes) if is_conditional else writes, timestamps
         pending = self._send_page(payload)
@@ -431,6 +424,17 @@ class HandOver:
                 del self._wanted[key]
         else:
             del listed[: len(keys)]
+
+    def _with_history(self, writes: list[Write], timestamps: dict[bytes, int]) -> Values:
+        """Add what the leader needs to tell a newer value from the result of an expiry."""
+        known = timestamps if self._has_gap and self._sets_aside else filter(self._replaced.__contains__, timestamps)
+        replaced = {key: self._replaced.get(key, 0) for key in known}
+        expired_ms, intact = self._expired_ms, self._lifetimes.intact(timestamps)
+        if expired_ms:
+            present = (write[KEYS][0] for write in existing(self._copy.datastore, writes))
+            self._doubt(sorted(set(timestamps).difference(present, intact)))
+        lifetimes = self._lifetimes.of(timestamps, self._began_at)
+        return Values(writes, timestamps, False, replaced, False, lifetimes, expired_ms, intact)
 
     def _send_doubtful(self) -> Job[None]:
         datastore = self._copy.datastore
@@ -464,7 +468,7 @@ class HandOver:
             if in_gap or (change.seq > self._unmerged_after and self._outlives_flush(key)):
                 self._wanted[key] = None
                 self._written.setdefault(key, self._value_time(change.seq, change.timestamp))
-            if in_gap and self._copy.datastore.flush_rules:
+            if in_gap:
                 self._replaced.setdefault(key, change.replaced_after(self._fork))
 
     def _value_time(self, seq: int, timestamp: int) -> int:

@@ -217,10 +217,13 @@ class Merge:
         for key in passed - self._missing:  # one entry has emptied it and filled it again
             self._loaded[key].note_emptied()
 
-    def has_renewed(self, key: bytes) -> bool:
-        """Return whether this side has changed the deadline of the key's present value."""
-        deadlines = self._deadlines_of(key)
-        return deadlines.changed_us > deadlines.overwritten_us
+    def may_outlive(self, key: bytes, theirs_us: int) -> bool:
+        """Return whether this side may have changed the key's deadline since the other side has replaced its value."""
+        row = self._dropped_row(key)
+        return max(self._deadlines_of(key).changed_us, row.timestamp if row.seq <= self._began_after else 0) > theirs_us
+
+    def has_written(self, key: bytes) -> bool:
+        return self.is_concurrent(key) or 0 < self._dropped_row(key).seq <= self._began_after
 
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
         """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""

@@ -34,12 +34,14 @@ class Values(NamedTuple):
     timestamps: Mapping[bytes, int]
     if_absent: bool = False
     replaced: Mapping[bytes, int] = {}
-    """Of a cache whose log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
+    """If the sender's log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
     is_doubtful: bool = False
     """The sender may or may not have written them. They are only compared."""
     lifetimes: Mapping[bytes, Lifetime] = {}
     expired_ms: int = 0
     """The sender's clock may have expired keys with deadlines up to this time early."""
+    intact: Sequence[bytes] = ()
+    """See ReplacedKeys."""
 
 
 @dataclass(slots=True)
@@ -206,7 +208,8 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
-                replaced += [key] if values.expired_ms or (not (rules or reply) and merge.has_renewed(key)) else []
+                is_renewed = not (rules or reply) and merge.may_outlive(key, values.replaced.get(key, 0))
+                replaced += [key] if values.expired_ms or is_renewed else []
         for key in replaced:  # the sender may have lost their contents by an expiry that this side has not seen
             if ours := existing(datastore, (yield from datastore.values([key], False, self._env.wall_ms()))):
                 set_aside(ours, self._env, are_conflicts=True)
@@ -217,9 +220,11 @@ class Merges:
         datastore, theirs = self._copy.datastore, by_first_key(values.writes)
         lifetimes = ((key, Lifetime(*one)) for key, one in values.lifetimes.items())
         keys = {key for key, one in lifetimes if one.has_expired(now_ms) and not (one.began_us or one.changed_us)}
-        if values.expired_ms and theirs:  # a write of this side may have removed the deadline
-            keys.update(filter(merge.is_concurrent, theirs))
-            keys.update((yield from datastore.expiring(list(theirs), values.expired_ms)))
+        gone = values.replaced.keys() - {write[KEYS][0] for write in existing(datastore, values.writes)}
+        keys.update(key for key in gone if merge.may_outlive(key, values.replaced[key]))
+        if values.expired_ms and (doubted := [key for key in theirs if key not in values.intact]):
+            keys.update(filter(merge.has_written, doubted))  # that may have removed the deadline
+            keys.update((yield from datastore.expiring(doubted, values.expired_ms)))
         keys.difference_update((yield from datastore.missing(sorted(keys))) if keys else ())
         if given_up := existing(datastore, [write for write in values.writes if write[KEYS][0] in keys]):
             set_aside(given_up, self._env, are_conflicts=True)

@@ -48,6 +48,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY
+from dynomite_mp.replication.log.replaced_keys import ReplacedKeys, replaced_by
 
 MARGIN_MS: Final = 1000  # a key can expire between a decision and its transaction
 TRANSACTION_MS: Final = 20  # the usual time for that
@@ -108,15 +109,17 @@ class SentLifetimes:
         self._values: dict[bytes, list[_Value]] = {}  # oldest first
         self._unchecked: set[bytes] = set()  # the keys whose last values have had a deadline
         self._uncommitted: set[bytes] = set()
-        self._replaced_at: dict[bytes, int] = {}  # the last entry in which `_replaced_by` has named the key
+        self._replaced_at: dict[bytes, int] = {}  # the last entry in which `replaced_by` has named the key
+        self._replaced = ReplacedKeys(datastore)
         self._withholds_all = False
 
-    def note(self, entry: Entry, early: Iterable[Operation], uncommitted: Iterable[bytes]) -> None:
+    def note(self, entry: Entry, early: Sequence[Operation], uncommitted: Iterable[bytes]) -> None:
         """Take the log's next entry, with its operations that are handed over and the keys of its other ones."""
         self._uncommitted.update(uncommitted)
+        self._replaced.note(entry, (write for operation in early for write in operation[WRITES]))
         seen, absent = set[bytes](), set(entry.absent)
         for _, _, timestamp, _, writes, _ in early:
-            self._replaced_at.update((key, entry.seq) for whole in writes for key in self._replaced_by(whole))
+            self._replaced_at.update((key, entry.seq) for one in writes for key in replaced_by(one, self._datastore))
             for write in (part for whole in writes for part in self._datastore.by_key(whole) if part[KEYS]):
                 key = write[KEYS][0]
                 if key not in seen:
@@ -164,12 +167,13 @@ class SentLifetimes:
 
     def look_up(self) -> Job[None]:
         """Ask the datastore what no entry shows: which last values are gone, and which have lost their deadlines."""
-        keys = sorted(self._unchecked)
+        keys = sorted(self._unchecked | self._replaced.expiring)
         for at in range(0, len(keys), LOOKED_UP_AT_ONCE):
             page = keys[at : at + LOOKED_UP_AT_ONCE]
             expiring = set((yield from self._datastore.expiring(page, LATEST_MS)))
             missing = set((yield from self._datastore.missing(page)))
-            for key in page:
+            self._replaced.note_missing(missing)
+            for key in self._unchecked.intersection(page):
                 self._values[key][-1].is_gone = key in missing
                 if key not in missing and key not in expiring and key not in self._uncommitted:
                     self._values[key][-1].persist()
@@ -178,15 +182,12 @@ class SentLifetimes:
         """Take note that the log or the datastore is incomplete."""
         self._withholds_all = True
 
-    def _replaced_by(self, write: Write) -> list[bytes]:
-        """Return the keys whose values a write of several keys takes away or replaces, as RENAME does."""
-        keys = write[KEYS]
-        if len(keys) < 2 or keys[0] in keys[1:] or self._datastore.updates_in_place(write):
-            return []
-        return [part[KEYS][0] for part in self._datastore.by_key(write) if part[KIND] == RELOAD]
+    def intact(self, keys: Iterable[bytes]) -> list[bytes]:
+        """See ReplacedKeys."""
+        return [] if self._withholds_all else [key for key in keys if key in self._replaced.intact]
 
     def without_replaced(self, operations: list[Operation], seq: int) -> list[Operation]:
-        """Let the whole value stand for an entry's writes that have been replaced in that way since. They would
+        """Let the whole value stand for an entry's writes that a command such as RENAME has replaced. They would
         otherwise stay in the leader's value if that wins."""
         if self._withholds_all or not self._replaced_at:
             return operations
@@ -198,7 +199,7 @@ class SentLifetimes:
                 gone -= self._uncommitted
                 for one in self._datastore.by_key(whole) if gone else [whole]:
                     writes.append(one if gone.isdisjoint(one[KEYS]) else (RELOAD, *one[DATABASE:COMMAND], b"", b"", 0))
-                replaced.update(self._replaced_by(whole))
+                replaced.update(replaced_by(whole, self._datastore))
             found.append((*operation[:WRITES], writes[::-1], operation[SOURCE]))
         return found[::-1]
 

@@ -118,6 +118,9 @@ def test_writes_that_were_answered_alone_replace_no_value_that_another_replica_h
     if fault in ("new disk", "both alone"):
         current.store, current.disks = Store(), {}
     behind.start()
+    if fault == "both alone":
+        world.run(3)
+        assert all("clock was ahead" in replica_of(one).diagnosis().reason for one in (leader, behind))
     world.run(3 if fault == "absent" else 0)
     current.start()
     world.run(3)
@@ -177,3 +180,42 @@ def test_a_value_is_set_aside_before_one_from_after_an_expiry_replaces_it(is_wro
     heal()
     settle(world)
     assert any(name[0] == "set aside as a conflict" and b"precious" in name[1] for name in world.counts)
+
+
+def partitioned(*commands, limits=None):
+    world = started(limits=limits)
+    leader, alone, _ = leader_first(world)
+    for command in commands:
+        ask(leader, *command.split(), level="DC_QUORUM")
+    settle(world)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    return world, leader, alone, heal
+
+
+@pytest.mark.parametrize("renames", [["{k}a {k}c"], ["{k}a {k}b", "{k}b {k}c"]])
+@pytest.mark.parametrize("target", ["SET other x", "SET {k}c old", "SET {k}c old PX 200000"])
+def test_a_wrong_clock_does_not_affect_the_rename_of_a_key_without_a_deadline(target, renames):
+    world, _, alone, heal = partitioned("SET {k}a new", target)
+    assert {ask(alone, "RENAME", *one.split()) for one in renames} == {b"OK"}
+    alone.clock_offset_us = 300_000_000
+    world.run(2)
+    alone.clock_offset_us = 0
+    heal()
+    settle(world)
+    assert [stored(alone, "{k}" + name) for name in "abc"] == [None, None, b"new"] and not differences(world)
+    assert not replica_of(alone).copy.ballot.has_lost_writes
+
+
+@pytest.mark.parametrize("both_overflow", [False, True])
+@pytest.mark.parametrize("renewal", ["PERSIST k", "SET k 5"])
+@pytest.mark.parametrize(("write", "expected"), [("INCR k", b"5"), ("DEL k", None)])
+def test_an_expiry_is_no_deletion_after_the_log_has_overflowed(write, expected, renewal, both_overflow):
+    world, leader, alone, heal = partitioned("SET k 5 PX 4000", limits=Limits(log_bytes=3000, recent_bytes=1000))
+    assert ask(leader, *renewal.split(), level="DC_QUORUM") and ask(alone, *write.split())
+    for machine in [alone, *[leader] * both_overflow] * 60:
+        ask(machine, "INCR", machine.member)
+    world.run(3)
+    heal()
+    settle(world)
+    assert stored(alone, "k") == expected and not differences(world)
