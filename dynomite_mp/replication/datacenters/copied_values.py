@@ -137,6 +137,8 @@ def _compare(
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
     theirs.contains, theirs.request, theirs.supplier = seen, 0, 0
+    if page.mode is Mode.ADDS:  # a floor may be that of other keys, and no later catch-up brings what no vector claims
+        floor = {one: min(last, seen.get(one, 0)) for one, last in floor.items()}
     if not is_stale:
         theirs.add_unknown({one: last for one, last in floor.items() if not is_base(last)})
     if page.mode is Mode.FILLS and is_untouched:

@@ -116,3 +116,10 @@ def test_a_cache_deletes_a_key_whose_latest_write_has_changed_a_replaced_value()
     ours, touched, stored = Marks({own: Mark(3, 10, 10)}), Mark(9, 20), Mark(9, 20, 20)
     verdicts = [judge(page, Marks({source: one}), ours, KeyWindow(), own) for one in (touched, stored)]
     assert [(one.takes, one.deletes) for one in verdicts] == [(True, True), (True, False)]
+
+
+def test_a_key_is_added_if_the_floor_is_of_writes_that_the_source_has_only_for_other_keys():
+    own, source, former = (origin_of(place, 0, {}) for place in (1, 2, 3))
+    values = RemoteValues(0, 0, None, {source: 9, former: 0}, {former: 4}, 0, {}, ())
+    page = Page(2, source, values, Mode.ADDS, {own: 1, source: 9, former: 0}, True, False, {})
+    assert judge(page, Marks(), Marks(), KeyWindow(), own).takes
