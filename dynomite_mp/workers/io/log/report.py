@@ -4,7 +4,17 @@ from bisect import bisect_left
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from dynomite_mp.ipc.bulletin import CATCHING_UP, DECLARED, LOSS, UNDECIDED, WAITING, LagRow, RecoveryRow, ReplicaRow
+from dynomite_mp.ipc.bulletin import (
+    CATCHING_UP,
+    DECLARED,
+    LOSS,
+    STALLED,
+    UNDECIDED,
+    WAITING,
+    LagRow,
+    RecoveryRow,
+    ReplicaRow,
+)
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import Contents, Role, Status
 from dynomite_mp.replication.log.leader import Leader
@@ -35,6 +45,8 @@ def replica_rows(
                 trouble = f"its clock differs from this node's by {abs(skew_us) / 1e6:.1f} s"
             trouble = WITHOUT_LOG if member in strangers else trouble
             role = _role(member, status, leader)
+            if trouble == STALLED and role == "follower":  # it stays in sync while no other follower commits
+                role = "no datastore"
             epoch = status.epoch if status else 0
             rows.append(ReplicaRow(shard.name, addresses[member], role, epoch, *lags.get(member, (0, 0)), trouble))
     return tuple(rows)

@@ -1,3 +1,4 @@
+from dynomite_mp.workers.io.log.report import replica_rows
 from tests.sim.log.runs import ask, settle, started
 from tests.sim.log.scripts import leader_first, replica_of
 
@@ -12,6 +13,8 @@ def test_recover_names_the_followers_whose_datastores_hang():
     stuck = replica_of(leader).diagnosis()
     assert sorted(stuck.waits_for) == sorted(one.member for one in followers) and not stuck.choices
     for machine in followers:
+        rows = replica_rows(machine.node, machine.member, {one: one for one in world.machines}, ())
+        assert [row.role for row in rows if row.address == machine.member] == ["no datastore"]
         machine.pause_store(False)
     settle(world)
     assert replica_of(leader).diagnosis() is None
