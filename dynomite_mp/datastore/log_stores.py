@@ -12,6 +12,7 @@ from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.writes import RedisCommands
 from dynomite_mp.enums import DataStore
 from dynomite_mp.protocol.redis.commands import COMMAND_BY_NAME, COMMANDS
+from dynomite_mp.protocol.redis.databases import anchor
 from dynomite_mp.protocol.redis.requests import request
 
 
@@ -27,6 +28,8 @@ class LogStore(NamedTuple):
     """The request whose reply has the number and the size of the keys."""
     missing_database: Callable[[int], Job[int]] | None = None
     """Finds the first of so many databases that the datastore is missing, or 0. None: this kind has no databases."""
+    key_in: Callable[[int], bytes] = anchor
+    """Returns a key with the token of that database, if this kind has databases."""
 
 
 LOG_STORES: Final[Mapping[DataStore, LogStore]] = {

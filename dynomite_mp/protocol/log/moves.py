@@ -220,6 +220,8 @@ class Facts(NamedTuple):
     """The last one with keys."""
     missing_database: int = 0
     """The first one that the node serves and its datastore is missing; 0: none."""
+    databases: Sequence[tuple[int, int]] = ()
+    """The token and the number of keys of each database from 1 up."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

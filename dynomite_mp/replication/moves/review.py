@@ -128,8 +128,8 @@ def _check_node(
 
 
 def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str, Facts], space: int) -> dict[str, Any]:
-    """Describe a planned change. The sizes are estimates, which assume that each node's keys are spread evenly over its
-    tokens."""
+    """Describe a planned change. The sizes are estimates, which assume that a node's keys have equal sizes, and that
+    those of database 0 are spread evenly over its tokens."""
     before, after = current.layout, layout_of(wanted.target, 0) if wanted else current.layout
     racks: dict[tuple[str, str], list[Facts]] = {}
     for node in (one for one in current.nodes if one.address in facts):
@@ -180,9 +180,11 @@ def _estimated(ranges: Ranges, sources: Collection[tuple[Ranges, Facts]], space:
     """Return the keys and bytes of these tokens, from the nodes of one rack."""
     keys = size_bytes = 0.0
     for owned, own in sources:
-        if part := share_of(common(ranges, owned), space):
-            part /= share_of(owned, space)
-            keys, size_bytes = keys + part * own.keys, size_bytes + part * own.size_bytes
+        moving = common(ranges, owned)
+        count: float = sum(held for token, held in own.databases if common(moving, ((token, token),)))
+        if part := share_of(moving, space):
+            count += part / share_of(owned, space) * (own.keys - sum(held for _, held in own.databases))
+        keys, size_bytes = keys + count, size_bytes + count / max(own.keys, 1) * own.size_bytes
     return round(keys), round(size_bytes)
 
 

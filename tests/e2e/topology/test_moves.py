@@ -1,6 +1,7 @@
 """Nodes, racks and datacenters are added and removed on real processes, while clients run."""
 
 import itertools
+import json
 import random
 import shutil
 import socket
@@ -347,3 +348,17 @@ def test_a_copied_key_is_reloaded_if_a_script_of_its_future_owner_writes_it(node
     wait_stable(first)
     has_switched = reply == b"OK"  # before the script, on a very busy machine
     assert read(first, list(values)) == values | ({copied: b"new"} if has_switched else {})
+
+
+def test_a_plan_counts_a_numbered_database_as_a_whole(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}})
+    with first.connect(30) as client:
+        assert client.call("select", 2) == b"OK"
+        assert {client.call("set", number, "x") for number in range(100)} == {b"OK"}
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    done = first.command("topology", "plan", "--json", "--conf", str(first.conf_path), "--add", address(new))
+    planned = sum(row["copies_keys"] for row in json.loads(done.stdout)["nodes"])
+    change(first, add=[new])
+    with new.store() as store:
+        assert store.call("select", 2) == b"OK"
+        assert store.call("dbsize") == planned == 100

@@ -2,12 +2,13 @@
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from dynomite_mp.datastore.inspection import memcached_ids
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Exchange, Job
 from dynomite_mp.datastore.log_stores import LOG_STORES
+from dynomite_mp.membership.token import hash_key
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -18,6 +19,7 @@ ANSWER_S: Final = 2.0
 PAGE_KEYS: Final = 1000
 KEYS: Final = re.compile(rb"(?m)^(?:db\d+:keys=|STAT curr_items )(\d+)")
 DATABASES: Final = re.compile(rb"(?m)^db(\d+):keys=[1-9]")
+NUMBERED: Final = re.compile(rb"(?m)^db([1-9]\d*):keys=(\d+)")
 BYTES: Final = re.compile(rb"(?m)^(?:used_memory_dataset:|STAT bytes )(\d+)")
 USED: Final = re.compile(rb"(?m)^(?:used_memory:|STAT bytes )(\d+)")
 LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
@@ -39,7 +41,8 @@ class Contents(NamedTuple):
     """Together, they are those of no other server."""
     last_database: int = 0
     missing_database: int = 0
-    """See Facts for both."""
+    databases: Sequence[tuple[int, int]] = ()
+    """See Facts for these three."""
 
 
 async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
@@ -54,9 +57,11 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
         ids = _ids_in(told, context)
         found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told, ids=ids)
         if find_missing := LOG_STORES[context.config.data_store].missing_database:
-            served = context.config.databases
+            served, key_in = context.config.databases, LOG_STORES[context.config.data_store].key_in
             last = max((number for number in map(int, DATABASES.findall(told)) if number < served), default=0)
             found = found._replace(last_database=last, missing_database=(yield from find_missing(served)))
+            counts = ((int(number), int(count)) for number, count in NUMBERED.findall(told) if int(number) < served)
+            found = found._replace(databases=[(hash_key(context.config.hash, key_in(one)), n) for one, n in counts])
         return found._replace(keys=max(keys, len(sample)), size_bytes=size_bytes) if sample else found
 
     return await _run(context, path, job)
