@@ -70,11 +70,14 @@ def test_a_removed_node_redirects_cluster_clients_and_closes_those_that_wait(nod
         DynoRedis.from_url(f"dyno://{first.host}/?rack=r1&dc=dc1") as own,
         second.connect(30) as subscriber,
         second.connect(30) as blocked,
+        second.connect(30) as waiting,
     ):
         assert {key: own.get(key) for key in values} == {key: cluster.get(key) for key in values} == values
         assert subscriber.call("subscribe", "news") == [b"subscribe", b"news", 1]
         blocked.send("blpop", "jobs", 0)
+        waiting.send("wait", 5, 0)
         change(first, remove=[second])
+        assert waiting.reply() == 0
         assert subscriber.at_eof()
         assert blocked.at_eof()
         assert {key: own.get(key) for key in values} == {key: cluster.get(key) for key in values} == values

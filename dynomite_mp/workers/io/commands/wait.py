@@ -43,7 +43,7 @@ class Wait:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000 or None):
                 while (count := await anext(counts)) < wanted:
-                    if session.is_leaving or session.is_closing or self._is_draining:
+                    if session.is_leaving or session.is_closing or self._is_draining or not self._context.is_member:
                         break
                     await asyncio.sleep(rest_s)
                     rest_s = min(2 * rest_s, LONGEST_REST_S)
