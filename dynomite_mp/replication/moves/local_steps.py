@@ -408,9 +408,9 @@ class LocalSteps:
 
     def _has_new_data_dir(self, cluster_map: ClusterMap) -> bool:
         """Return whether the data directory is new. The node has then left the shards of its file without a switch, so
-        `held` does not name its datastore's leftovers."""
-        stored = self._store.stored
-        return not stored.held and any(map(is_configured, self.former_shards(cluster_map, stored.id)))
+        `held` does not name its datastore's leftovers. With a restored map, it has never had those shards."""
+        former = self.former_shards(cluster_map, self._store.stored.id)
+        return not self._store.stored.held and (not former or any(map(is_configured, former)))
 
     def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
         """Return the shards that have files at this node and are not in that map."""
