@@ -75,6 +75,7 @@ class CatchUp:
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
         self._blocked: list[Shipper] = []
+        self._tried: set[Shipper] = set()  # the sources of catch-ups that have left it blocked
         self._searched: set[tuple[int, int]] = set()  # see Round.search
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
@@ -120,7 +121,9 @@ class CatchUp:
 
     @property
     def state(self) -> CatchingUp:
-        return CatchingUp.COPIES if self._round else CatchingUp.WAITS if self._blocked else CatchingUp.NO
+        """A blocked shard still gets some writes through a third datacenter. That may never end, so it is a wait."""
+        copies = self._round and not self._round.repeats(self._tried)
+        return CatchingUp.COPIES if copies else CatchingUp.WAITS if self._blocked else CatchingUp.NO
 
     @property
     def source(self) -> str:
@@ -167,7 +170,8 @@ class CatchUp:
         expects_source = self._is_undecided and (self._is_early or self.awaits_decision or bool(self._fills.awaited))
         self.is_filling = is_filling or self._awaits_pages() or expects_source
         self._has_served |= not self.is_filling
-        if not self._blocked or self._round or any(one.catching_up == CatchingUp.COPIES for one in sources.values()):
+        self._tried = self._tried if self._blocked else set()
+        if not self._blocked or CatchingUp.COPIES in (self.state, *(one.catching_up for one in sources.values())):
             self._busy_ms = now_ms
 
     def _may_replace(self, shipper: Shipper, status: RemoteStatus) -> bool:
@@ -182,7 +186,7 @@ class CatchUp:
     @property
     def _is_early(self) -> bool:
         is_soon = self._env.now_ms < self._began_ms + MEET_SILENCES * self._env.limits.silence_ms
-        return is_soon and self.may_hear_more()
+        return (is_soon and self.may_hear_more()) or self._env.is_unlisted
 
     @property
     def awaits_decision(self) -> bool:
@@ -318,7 +322,7 @@ class CatchUp:
         has_no_source = self._is_outdated or all(map(self.is_absent, self._shippers))
         self._gives_up |= has_no_source and bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
         self._gives_up |= self._is_outdated and order.leader == self._env.me
-        for one in self._blocked if self._round is None else ():
+        for one in self._blocked if self.state is CatchingUp.WAITS else ():
             if order.leader in one.remote.shard.members and self._is_outdated:
                 self._preferred = one.remote.datacenter
             elif order.leader in one.remote.shard.members:
@@ -467,6 +471,7 @@ class CatchUp:
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         if is_last := self._advance(own, values):
+            self._tried |= {shipper} if self._blocked else set()
             self._searched |= {own.search} if own.search else set()
             origins |= own.result(positions, self._copy.origins)
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
@@ -475,8 +480,8 @@ class CatchUp:
         return page._replace(is_last=is_last)
 
     def finish(self) -> None:
-        """End the catch-up, once the log has its last page."""
-        self._round, self._env.has_update = None, True
+        """End the catch-up, once the log has its last page. An operator may have started another one meanwhile."""
+        self._round, self._env.has_update = self._round if self._round and self._round.sources else None, True
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:
         """Return whether that was the last page."""

@@ -1,7 +1,7 @@
 """The receiver's state of one catch-up. See catch_up.py."""
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -66,6 +66,11 @@ class Round:
         """Return whether that entry must not be merged meanwhile. It could create a key behind the scan of the shard's
         keys, and the source no longer knows whether a later write has deleted that key."""
         return self.is_full and self.mode is not Mode.ADDS and number <= self.unnamed.get(origin, 0)
+
+    def repeats(self, tried: Collection[Shipper]) -> bool:
+        """Return whether it only fetches more changed keys from one of these sources."""
+        is_full = self.is_full and self.sources  # `end_fetch` plans the next source's scan
+        return self.mode is Mode.MERGES and bool(tried) and not is_full and all(one in tried for one, _ in self.sources)
 
     def check_timeout(self, now_ms: float, silence_ms: int) -> None:
         """Request a lost page again. The timeout doubles, because a large value may be on its way."""

@@ -7,7 +7,7 @@ from dynomite_mp.replication.log.peers cimport Peers
 
 @cython.final
 cdef class Environment:
-    cdef public object remote, datacenter, host, limits, commands, irreplaceable, outboxes, bulk, boot
+    cdef public object remote, datacenter, host, limits, commands, irreplaceable, is_unlisted, outboxes, bulk, boot
     cdef public Peers peers
     cdef public str me
     cdef public double heartbeat_ms, now_ms, busy_until_ms, datastore_busy_until_ms

@@ -44,6 +44,8 @@ class Environment:
         """The same for the datastore. A request that merely arrives does not excuse a datastore that hangs."""
         self.irreplaceable: set[str] = set()
         """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
+        self.is_unlisted = False
+        """Nodes with keys do not list this one, so they send it no status."""
         self.clock_jumps = 0
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""

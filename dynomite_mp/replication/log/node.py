@@ -281,6 +281,9 @@ class LogNode:
         """Replace the limits. Only the timeout may differ from that at the start."""
         self._env.limits = limits
 
+    def set_unlisted(self, is_unlisted: bool) -> None:
+        self._env.is_unlisted = is_unlisted
+
     def note_order(self) -> None:
         """Schedule a status update. Call this after changing a replica's `is_leaving` or `is_resting`."""
         self._env.has_update = True

@@ -315,3 +315,13 @@ def test_a_reload_of_stray_script_keys_reaches_scripts_and_topology_changes(node
     wait_for(is_allowed, 30)
     with pytest.raises(Refused, match="stray_script_keys"):
         begin(first, remove=members[-1:])
+
+
+@pytest.mark.slow
+def test_a_distant_datacenter_that_no_peer_lists_does_not_answer_its_first_read_with_nil(nodes):
+    first, other = started(nodes, {"dc1": {"r1": 1}, "dc2": {"r1": 1}}, debug_dc_delay_ms=80)
+    key = min(fill(first, 5))
+    wait_for(lambda: has_stored_tokens(first), 30)
+    place = {"datacenter": "dc3", "rack": "r1", "tokens": "0", "dyn_seeds": [seed_line(first), seed_line(other)]}
+    with nodes.start(**place, debug_dc_delay_ms=80, peer_silence_ms=2000).connect(60) as client:
+        assert "dynomite-mp" in str(client.call("get", key))

@@ -136,6 +136,8 @@ class MoveService:
             self._expect_peers()
             self.mover.act()
             self._set_gate()
+            if self.log is not None:  # it may have requests that have passed the gate before the first report
+                self.log.set_unlisted(bool(self.mover.excluding))
             if self.mover.steps.is_active or self.mover.merger.is_waiting:
                 self._path.log.wake()
         finally:
