@@ -29,6 +29,8 @@ POLL_S: Final = 0.25
 SET_ASIDE: Final = """{node} has set aside old writes in {path}
   send that file to a client port, and then delete it: gives up any later writes of those keys
   only delete it: gives up the old writes"""
+CONFLICTS: Final = """{node} has set aside old writes in {path}
+  most of those values may be outdated: load that file into a separate Redis, copy what you need, and delete it"""
 
 Document = dict[str, Any]
 
@@ -168,5 +170,6 @@ def state_text(state: Document) -> str:
     if state["lost_writes"]:
         found.append(f"{', '.join(state['lost_writes'])}: an election has lost writes; see --accept-loss")
         found.append("  a merge can lose writes too; look for lost-writes and set-aside in each replica's data_dir")
-    found += [SET_ASIDE.format(node=node, path=path) for node, path in state.get("set_aside", {}).items()]
+    for node, path in state.get("set_aside", {}).items():
+        found.append((CONFLICTS if path.endswith("-conflicts") else SET_ASIDE).format(node=node, path=path))
     return "\n".join(found)

@@ -40,6 +40,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
 from dynomite_mp.replication.log.expired_keys import Suppliers
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
+from dynomite_mp.replication.log.saved_values import set_aside_unexpired
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
 
@@ -322,6 +323,8 @@ class Copier:
         origins = values.origins
         if values.is_mixed:  # the origins of both replicas cover the log
             origins = {one: min(number, origins[one]) for one, number in copy.origins.items() if one in origins}
+        if asked.place and (self.goal is Goal.EXPIRY or self._log_info.has_lost_writes):
+            yield from set_aside_unexpired(self._env, copy, values.writes)
         refused = yield from copy.put(values.writes, origins, asked.fetch.keys)
         self.library_copies += FUNCTIONS in asked.fetch.keys
         if FUNCTIONS in refused:

@@ -29,12 +29,10 @@ from dynomite_mp.protocol.log.messages import Contents, Fetch, Requests, Role, S
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
-from dynomite_mp.replication.log.merges import existing
+from dynomite_mp.replication.log.saved_values import existing, set_aside_values
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.pager import fitting
 
 
 def better_holder(copy: LocalCopy, others: Mapping[str, Status], *, has_wrong_clock: bool) -> str:
@@ -107,30 +105,21 @@ def set_aside_deleted(env: Environment, copy: LocalCopy, checkpoint: Entry) -> J
     writes = (write for one in checkpoint.operations for write in one[WRITES])
     values = [(OVERWRITE, *write[1:]) for write in writes if write[KIND] == CHECKPOINT]
     kept = {write[KEYS][0] for write in existing(datastore, values)}
-    yield from _set_aside_values(env, copy, sorted({write[KEYS][0] for write in values} - kept), are_conflicts=False)
-    yield from _set_aside_values(env, copy, sorted(kept), are_conflicts=True)
+    yield from set_aside_values(env, copy, sorted({write[KEYS][0] for write in values} - kept), are_conflicts=False)
+    yield from set_aside_values(env, copy, sorted(kept), are_conflicts=True)
 
 
 def set_aside_recreated(env: Environment, copy: LocalCopy, entries: Sequence[Entry]) -> Job[None]:
     """Keep a follower's values of the keys that such a leader was missing when it wrote them alone."""
     keys = {key for entry in entries if role_of(entry.term) is Role.ISOLATED_LEADER for key in entry.absent}
-    yield from _set_aside_values(env, copy, sorted(keys), are_conflicts=True)
+    yield from set_aside_values(env, copy, sorted(keys), are_conflicts=True)
 
 
 def set_aside_spoiled(env: Environment, copy: LocalCopy, entries: Sequence[Entry]) -> Job[None]:
     """Keep the values that a replay is about to replace with wrong ones. They are still right if the entries were
     never committed, and this replica may have the last copy."""
     keys = list(copy.datastore.spoiled_keys(entries, env.wall_ms()))
-    yield from _set_aside_values(env, copy, keys, are_conflicts=True)
-
-
-def _set_aside_values(env: Environment, copy: LocalCopy, keys: list[bytes], *, are_conflicts: bool) -> Job[None]:
-    datastore = copy.datastore
-    while keys:
-        count = yield from fitting(datastore, keys[:PAGE_KEYS])
-        if own := existing(datastore, (yield from datastore.values(keys[:count], False, env.wall_ms()))):
-            set_aside(own, env, are_conflicts)
-        del keys[:count]
+    yield from set_aside_values(env, copy, keys, are_conflicts=True)
 
 
 def misses_values(copy: LocalCopy, commit: int, commands: Commands, now_ms: int) -> Job[bool]:

@@ -65,8 +65,9 @@ from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.merges import Values, existing
+from dynomite_mp.replication.log.merges import Values
 from dynomite_mp.replication.log.renewals import SentLifetimes
+from dynomite_mp.replication.log.saved_values import deleted_by, existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
@@ -431,8 +432,7 @@ class HandOver:
         replaced = {key: self._replaced.get(key, 0) for key in known}
         expired_ms, intact = self._expired_ms, self._lifetimes.intact(timestamps)
         if expired_ms:
-            present = (write[KEYS][0] for write in existing(self._copy.datastore, writes))
-            self._doubt(sorted(set(timestamps).difference(present, intact)))
+            self._doubt([key for key in deleted_by(self._copy.datastore, writes) if key not in intact])
         lifetimes = self._lifetimes.of(timestamps, self._began_at)
         return Values(writes, timestamps, False, replaced, False, lifetimes, expired_ms, intact)
 

@@ -217,13 +217,16 @@ class Merge:
         for key in passed - self._missing:  # one entry has emptied it and filled it again
             self._loaded[key].note_emptied()
 
-    def may_outlive(self, key: bytes, theirs_us: int) -> bool:
-        """Return whether this side may have changed the key's deadline since the other side has replaced its value."""
-        row = self._dropped_row(key)
-        return max(self._deadlines_of(key).changed_us, row.timestamp if row.seq <= self._began_after else 0) > theirs_us
+    def has_renewed(self, key: bytes, after_us: int) -> bool:
+        """Return whether this side has changed the deadline of the key's present value."""
+        return self._deadlines_of(key).changed_us > max(self._deadlines_of(key).overwritten_us, after_us)
 
-    def has_written(self, key: bytes) -> bool:
-        return self.is_concurrent(key) or 0 < self._dropped_row(key).seq <= self._began_after
+    def has_written(self, key: bytes, after_us: int = 0) -> bool:
+        row, is_logged = self._dropped_row(key), not self._conflicts_of(key).merge_value(after_us)
+        return is_logged or self._was_here.get(key, False) or row.timestamp > after_us
+
+    def has_overwritten(self, key: bytes, after_us: int) -> bool:
+        return max(self._deadlines_of(key).overwritten_us, self._dropped_row(key).replaced_us) > after_us
 
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
         """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""

@@ -1,4 +1,10 @@
-"""The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own."""
+"""The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own.
+
+Of two whole values, the one with the later write wins. An expiry is no write, so that value may be missing more than
+the other side's writes.
+
+Invariant: if an expiry may have changed either value, the value that loses is set aside.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,6 +26,7 @@ from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import RENEWED, Lifetime
+from dynomite_mp.replication.log.saved_values import deleted_by, existing, set_aside_values
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
@@ -194,13 +201,14 @@ class Merges:
         if unordered and not rules:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
-        replaced: list[bytes] = []
+        replaced, refused = list[bytes](), list[Write]()
         kept = set() if rules else (yield from self._outliving(merge, values, batch.started_us // 1000))
         for key, timestamp in (one for one in timestamps.items() if one[0] not in kept):
             value, own, reply = [write for write in values.writes if write[KEYS][0] == key], None, None
             if key in values.lifetimes and value:
                 own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
                 reply = RENEWED if own and merge.is_complete else None
+            is_conflict = own is None and timestamp and not rules
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
@@ -208,11 +216,12 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
-                is_renewed = not (rules or reply) and merge.may_outlive(key, values.replaced.get(key, 0))
-                replaced += [key] if values.expired_ms or is_renewed else []
-        for key in replaced:  # the sender may have lost their contents by an expiry that this side has not seen
-            if ours := existing(datastore, (yield from datastore.values([key], False, self._env.wall_ms()))):
-                set_aside(ours, self._env, are_conflicts=True)
+            if is_conflict and _may_hide_expiry(merge, values, key, takes=bool(own)):
+                replaced += [key] if own else []
+                refused += [] if own or merge.predates_history(timestamp) else existing(datastore, value)
+        if refused:
+            set_aside(refused, self._env, are_conflicts=True)
+        yield from set_aside_values(self._env, self._copy, replaced, are_conflicts=True)
 
     def _outliving(self, merge: Merge, values: Values, now_ms: int) -> Job[set[bytes]]:
         """Return the keys that exist here, and whose values at the sender may be the result of an expiry. Such a value
@@ -220,13 +229,13 @@ class Merges:
         datastore, theirs = self._copy.datastore, by_first_key(values.writes)
         lifetimes = ((key, Lifetime(*one)) for key, one in values.lifetimes.items())
         keys = {key for key, one in lifetimes if one.has_expired(now_ms) and not (one.began_us or one.changed_us)}
-        gone = values.replaced.keys() - {write[KEYS][0] for write in existing(datastore, values.writes)}
-        keys.update(key for key in gone if merge.may_outlive(key, values.replaced[key]))
+        unexplained = values.replaced.keys() & deleted_by(datastore, values.writes)  # it may have been emptied too
+        keys.update(key for key in unexplained if merge.has_renewed(key, values.replaced[key]))
         if values.expired_ms and (doubted := [key for key in theirs if key not in values.intact]):
             keys.update(filter(merge.has_written, doubted))  # that may have removed the deadline
             keys.update((yield from datastore.expiring(doubted, values.expired_ms)))
         keys.difference_update((yield from datastore.missing(sorted(keys))) if keys else ())
-        if given_up := existing(datastore, [write for write in values.writes if write[KEYS][0] in keys]):
+        if given_up := [write for write in values.writes if write[KEYS][0] in keys]:
             set_aside(given_up, self._env, are_conflicts=True)
         return keys
 
@@ -265,10 +274,14 @@ class Merges:
         batch.has_commands = True
 
 
-def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
-    """Return the values without the deletions that stand for missing keys."""
-    is_removal = datastore.conflicts().is_removal
-    return [write for own in by_first_key(values).values() if len(own) > 1 or not is_removal(own[0]) for write in own]
+def _may_hide_expiry(merge: Merge, values: Values, key: bytes, *, takes: bool) -> bool:
+    """Return whether the value that loses is to be set aside. `takes`: the sender's value wins."""
+    if values.expired_ms:
+        return True
+    if not takes and merge.has_overwritten(key, values.timestamps[key]):
+        return False
+    may_expire = key in values.replaced or key in values.lifetimes or merge.has_written_expiring([key])
+    return may_expire and merge.has_written(key, values.replaced.get(key, 0))
 
 
 def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:

@@ -42,9 +42,9 @@ from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
-from dynomite_mp.replication.log.merges import existing
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Records
+from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.cluster_map import ClusterMap

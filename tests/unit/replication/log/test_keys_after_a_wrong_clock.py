@@ -207,15 +207,57 @@ def test_a_wrong_clock_does_not_affect_the_rename_of_a_key_without_a_deadline(ta
     assert not replica_of(alone).copy.ballot.has_lost_writes
 
 
-@pytest.mark.parametrize("both_overflow", [False, True])
-@pytest.mark.parametrize("renewal", ["PERSIST k", "SET k 5"])
-@pytest.mark.parametrize(("write", "expected"), [("INCR k", b"5"), ("DEL k", None)])
-def test_an_expiry_is_no_deletion_after_the_log_has_overflowed(write, expected, renewal, both_overflow):
-    world, leader, alone, heal = partitioned("SET k 5 PX 4000", limits=Limits(log_bytes=3000, recent_bytes=1000))
-    assert ask(leader, *renewal.split(), level="DC_QUORUM") and ask(alone, *write.split())
+def conflicts_in(world):
+    return b"".join(name[1] for name in world.counts if name[0] == "set aside as a conflict")
+
+
+@pytest.mark.parametrize(
+    ("majority", "minority", "both_overflow", "expected", "saved"),
+    [
+        (["PERSIST {k}"], "RPUSH {k} m", False, [b"old"], b"{k}"),
+        (["PERSIST {k}"], "RPUSH {k} m", True, None, b"old"),
+        (["PERSIST {k}"], "DEL {k}", False, None, b""),
+        (["LPOP {k}", "RPUSH {k} keep"], "RPUSH {k} m", False, None, b"keep"),
+        (["SET {k} keep"], "RENAME {k} {k}x", False, None, b"keep"),
+    ],
+)
+def test_an_expiry_destroys_no_value_after_the_log_has_overflowed(majority, minority, both_overflow, expected, saved):
+    limits = Limits(log_bytes=3000, recent_bytes=1000)
+    world, leader, alone, heal = partitioned("RPUSH {k} old", "PEXPIRE {k} 4000", limits=limits)
+    assert all(ask(leader, *one.split(), level="DC_QUORUM") for one in majority) and ask(alone, *minority.split())
     for machine in [alone, *[leader] * both_overflow] * 60:
         ask(machine, "INCR", machine.member)
     world.run(3)
     heal()
     settle(world)
-    assert stored(alone, "k") == expected and not differences(world)
+    assert stored(alone, "{k}") == expected and not differences(world)
+    assert saved in conflicts_in(world) and bool(saved) == (b"{k}" in conflicts_in(world))
+
+
+def test_a_renewed_value_is_set_aside_if_it_loses_to_one_that_has_expired():
+    limits = Limits(log_bytes=3000, recent_bytes=1000)
+    world, leader, alone, heal = partitioned("SET k precious PX 4000", limits=limits)
+    assert [ask(alone, "PERSIST", "k"), ask(leader, "APPEND", "k", "!")] == [1, 9]
+    for _ in range(60):
+        ask(alone, "INCR", "filler")
+    world.run(3)
+    heal()
+    settle(world)
+    assert b"precious" in conflicts_in(world)
+
+
+def test_a_returning_replica_saves_the_keys_that_the_majority_has_expired_early():
+    world = started()
+    *majority, absent = leader_first(world)
+    ask(absent, "SET", "k", "precious", "PX", 200_000, level="DC_QUORUM")
+    settle(world)
+    absent.kill()
+    for offset_us in 300_000_000, 0:
+        for machine in majority:
+            machine.clock_offset_us = offset_us
+            machine.store.execute([b"GET", b"k"], machine.wall_us() // 1000)
+        world.run(3)
+    absent.start()
+    world.run(2)
+    settle(world)
+    assert stored(absent, "k") is None and b"precious" in conflicts_in(world)

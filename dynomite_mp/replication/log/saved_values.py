@@ -1,0 +1,43 @@
+"""Sets a replica's own values aside before they are replaced by ones that may not be newer."""
+
+from collections.abc import Sequence
+
+from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.entries import DEADLINE, Write
+from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.late_writes import set_aside
+from dynomite_mp.replication.log.local_copy import PAGE_KEYS, LocalCopy
+from dynomite_mp.replication.log.renewals import LATEST_MS
+from dynomite_mp.replication.pager import fitting
+
+
+def existing(datastore: Datastore, values: Sequence[Write]) -> list[Write]:
+    """Return the values without the deletions that stand for missing keys."""
+    is_removal = datastore.conflicts().is_removal
+    return [write for own in by_first_key(values).values() if len(own) > 1 or not is_removal(own[0]) for write in own]
+
+
+def deleted_by(datastore: Datastore, values: Sequence[Write]) -> list[bytes]:
+    return sorted(by_first_key(values).keys() - by_first_key(existing(datastore, values)))
+
+
+def set_aside_values(
+    env: Environment, copy: LocalCopy, keys: list[bytes], *, are_conflicts: bool, after_ms: int = 0
+) -> Job[None]:
+    """Leave out the values whose deadlines are before `after_ms`."""
+    datastore = copy.datastore
+    while keys:
+        count = yield from fitting(datastore, keys[:PAGE_KEYS])
+        values = by_first_key(existing(datastore, (yield from datastore.values(keys[:count], False, env.wall_ms()))))
+        if own := [write for value in values.values() if not 0 < value[-1][DEADLINE] < after_ms for write in value]:
+            set_aside(own, env, are_conflicts)
+        del keys[:count]
+
+
+def set_aside_unexpired(env: Environment, copy: LocalCopy, values: Sequence[Write]) -> Job[None]:
+    """Keep the keys that these values delete before their deadlines. They may have expired early at the source."""
+    datastore = copy.datastore
+    if not (env.limits.is_cache or datastore.evicts) and (keys := deleted_by(datastore, values)):
+        keys, after_ms = (yield from datastore.expiring(keys, LATEST_MS)), env.wall_ms() + 2 * env.limits.skew_ms
+        yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
