@@ -31,7 +31,7 @@ from enum import Enum
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import FUNCTIONS, Job
+from dynomite_mp.datastore.interface import FUNCTIONS, UNREAD_CLOCK_MS, Job
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Write
 from dynomite_mp.protocol.log.framing import frame_of
 from dynomite_mp.protocol.log.messages import Contents, Fetch, Keys, LogInfo, Status, Values
@@ -323,7 +323,8 @@ class Copier:
         origins = values.origins
         if values.is_mixed:  # the origins of both replicas cover the log
             origins = {one: min(number, origins[one]) for one, number in copy.origins.items() if one in origins}
-        if asked.place and (self.goal is Goal.EXPIRY or self._log_info.has_lost_writes):
+        doubts_clock = self.goal is Goal.EXPIRY or copy.expired_ms not in (0, UNREAD_CLOCK_MS)
+        if asked.place and (doubts_clock or self._log_info.has_lost_writes):
             yield from set_aside_unexpired(self._env, copy, values.writes)
         refused = yield from copy.put(values.writes, origins, asked.fetch.keys)
         self.library_copies += FUNCTIONS in asked.fetch.keys
