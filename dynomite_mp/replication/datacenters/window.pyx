@@ -374,6 +374,11 @@ cdef class Window:
         cdef KeyWindow window = self.keys.get(item.key)
         if window is None:
             window = self.keys[item.key] = KeyWindow.__new__(KeyWindow)
+        cdef Item last = window.all[len(window.all) - 1] if window.all else None
+        if last is not None:        # a counter's history is mostly one write, which is far larger than an Item
+            item.key = last.key
+            item.write = last.write if item.write == last.write else item.write
+            item.label = last.label if item.label == last.label else item.label
         # A write has no cycles, and after a long partition the collector would take seconds to find that out.
         PyObject_GC_UnTrack(<PyObject*>item.write)
         if type(item.write[KEYS]) is tuple:
