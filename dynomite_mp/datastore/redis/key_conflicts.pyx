@@ -69,6 +69,7 @@ cdef class KeyConflicts:
     cdef set families
     cdef dict assigned              # field: when, and whether that has left a value
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
+    cdef dict field_deadlines       # field: when this side has first seen its deadline, and the last one that was in time
     cdef dict popped                # how often this side has popped each element from before the partition
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
@@ -76,6 +77,7 @@ cdef class KeyConflicts:
         self.has_partial_ids, self.deadline = has_partial_ids, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
+        self.field_deadlines = {}
 
     def note_emptied(self):
         self.deadline = 0
@@ -96,6 +98,8 @@ cdef class KeyConflicts:
             self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
         if self.stream is not None and (is_merged or kind == REPLAY) and is_about_stream(write):
             self.stream.note(write, kind != REPLAY)
+        if kind == EXPECT and self.has_fork and not is_merged:
+            self.note_field_deadlines(timestamp, write)
         if kind in (EXPECT, REPLAY, CANCELLED, CHECKPOINT):
             return
         if is_merged:
@@ -124,6 +128,12 @@ cdef class KeyConflicts:
         elif found.meaning.family == "stream":
             self.stream_rules().note(write, False)
 
+    cdef note_field_deadlines(self, int64_t timestamp, tuple check):
+        for field, deadline in deadlines_in(check):
+            since, before = self.field_deadlines.get(field, (timestamp, 0))
+            if not 0 < before * 1000 <= timestamp:
+                self.field_deadlines[field] = since, deadline
+
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
         if write[DEADLINE] == NEW_KEY or write[KIND] == CREATE:
@@ -142,6 +152,7 @@ cdef class KeyConflicts:
             if action == "add" or write[KIND] == CREATE:
                 insert_timed(self.added.setdefault(field, []), timestamp, write)
             else:
+                self.field_deadlines.pop(field, None)
                 self.assigned[field] = timestamp, found.name not in REMOVALS
                 self.added[field] = later_than(self.added.get(field, []), timestamp)
 
@@ -157,12 +168,14 @@ cdef class KeyConflicts:
     cdef outdate_field(self, bytes field, int64_t timestamp, Parsed found):
         assigned = self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]
         if timestamp >= assigned:
+            self.field_deadlines.pop(field, None)
             self.assigned[field] = assigned, found.name not in REMOVALS
             self.added[field] = later_than(self.added.get(field, []), timestamp)
 
     cdef forget_until(self, int64_t timestamp, tuple overwrite):
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
         self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
+        self.field_deadlines.clear()
         many = UNFOLDED_MOST if len(self.families) == 1 else REPEATED_MOST
         if len(self.writes) > many and self.writes[-many][TIMED_WHEN] > timestamp and not (self.assigned or self.added):
             del self.writes[:bisect_right(self.writes, timestamp, key=FIRST)]       # too many to parse again
@@ -196,7 +209,7 @@ cdef class KeyConflicts:
         if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
-            return None if self.has_fork and self.last == NEVER and has_expired_field(write, now_ms) else []
+            return self.fields_expired(write, now_ms) if self.has_fork else []
         found = PARSER.parsed(write)
         if kind == CREATE and found.meaning is OTHER:
             return self.created(timestamp, write)
@@ -206,7 +219,29 @@ cdef class KeyConflicts:
         self.note_life(timestamp, write)
         if expired_us and min(timestamp, self.born) < expired_us:
             return [reminder_of(write, self.deadline)]  # it belongs to the value that has expired
+        if self.field_deadlines and found.meaning.family == "hash" and found.meaning.action == "add":
+            _, field_ms = self.field_deadlines.get(found.fields[0], (0, 0))
+            if timestamp < field_ms * 1000 <= now_ms * 1000:        # it would create the expired field again
+                return []
         return self.modified(timestamp, write, found)
+
+    cdef list fields_expired(self, tuple check, int64_t now_ms):
+        """An increment creates an expired field again, without a deadline. The check behind it undoes that."""
+        cdef list writes = []
+        for field, deadline in deadlines_in(check):
+            if not 0 < deadline < now_ms + EXPIRY_MARGIN_MS:
+                continue
+            later = later_than(self.added.get(field, []), deadline * 1000)
+            if self.last == NEVER or len(later) > UNFOLDED_MOST:
+                return None
+            since, own = self.field_deadlines.get(field, (deadline * 1000, 0))
+            replaced = max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN])
+            if replaced == NEVER and self.families <= {"hash"} and (since >= deadline * 1000 or own == deadline):
+                key = words_in(check[COMMAND])[1]
+                command = (request(b"HDEL", key, field) if deadline <= now_ms
+                           else request(b"HPEXPIREAT", key, deadline, b"FIELDS", 1, field))
+                writes += [(REPLAY, check[DATABASE], check[KEYS], command, b"", 0), *(replayed(later) or ())]
+        return writes
 
     cdef list modified(self, int64_t timestamp, tuple write, Parsed found):
         kind, (family, action, _, _) = write[KIND], found.meaning
@@ -309,6 +344,8 @@ cdef class KeyConflicts:
             if self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN] > timestamp:
                 continue
             kept += found.groups[at]
+            if found.meaning.action == "assign":
+                self.field_deadlines.pop(field, None)
             if found.meaning.action == "assign" and field in self.added:
                 self.outdate_field(field, timestamp, found)
                 again += (self.added[field] and replayed(self.added[field])) or ()
@@ -353,10 +390,12 @@ def with_deadline(tuple write, deadline_ms):
     return kind, database, keys, command, expected, deadline_ms
 
 
-cdef bint has_expired_field(tuple check, int64_t now_ms) except -1:
-    """Whether it is a check from field_deadlines, and one of the deadlines has passed."""
-    deadlines = elements_of(check[EXPECTED]) if check[EXPECTED].startswith(b"*") else ()
-    return any([0 < int(one[1:]) < now_ms + EXPIRY_MARGIN_MS for one in deadlines if one.startswith(b":")])
+cdef list deadlines_in(tuple check):
+    """Pair the fields of a check from field_deadlines with their deadlines."""
+    if not check[EXPECTED].startswith(b"*"):
+        return []
+    fields = words_in(check[COMMAND])[4:]
+    return [(field, int(one[1:])) for field, one in zip(fields, elements_of(check[EXPECTED])) if one.startswith(b":")]
 
 
 cdef bint is_about_stream(tuple write) except -1:
