@@ -456,8 +456,8 @@ class Batches:
             if request.kind == MERGE:
                 reply = pack([*batch.wanted[request.number], *failed])
                 operations.append((asked.origin, request.number, 0, reply, (), request.payload[MERGE_SOURCE]))
-            elif request.kind == VALUES and failed:
-                reply = pack((yield from self._copy.datastore.missing(failed)))
+            elif request.kind == VALUES:
+                reply = yield from self._merges.refusal(batch, request, failed)
             batch.answers.append(Answer(asked, request.level, reply))
 
     def _set_entry(

@@ -30,7 +30,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS, Datastore, Job
+from dynomite_mp.datastore.interface import UNREAD_CLOCK_MS, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
@@ -65,7 +65,7 @@ from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.merges import Values
+from dynomite_mp.replication.log.merges import Values, additions
 from dynomite_mp.replication.log.renewals import SentLifetimes
 from dynomite_mp.replication.log.saved_values import deleted_by, existing
 from dynomite_mp.replication.log.shards import Shard
@@ -140,6 +140,8 @@ class HandOver:
         self._listed: list[bytes] = []  # by the scan, and not yet sent
         self._refused: list[bytes] = []  # the leader is missing them, and its datastore cannot read their DUMPs
         self._scanned: dict[int, list[bytes]] = {}  # the keys of each page of the scan that is in flight
+        self._unconfirmed: dict[int, list[bytes]] = {}  # the same for wanted keys that travel as DUMPs
+        self._needs_commands = False  # the leader's datastore has refused such a page
         self._at_leader_too: set[bytes] = set()
         self._began_at = copy.log.last
         self._name = shard.name
@@ -244,7 +246,7 @@ class HandOver:
             self._doubt(keys)
 
     def _doubt(self, keys: Collection[bytes]) -> None:
-        """Report keys that need their whole values, which this replica may not have."""
+        """Report keys that need their whole values, which this replica cannot supply."""
         if keys and self._sets_aside:
             self._doubtful += [key for key in dict.fromkeys(keys) if key not in self._doubted]
             self._env.host.count("log_incomplete_merges", not self._doubted)
@@ -260,8 +262,12 @@ class HandOver:
             self._listed += keys
         elif keys and reply:
             self._refused += unpack(reply)
+        elif (keys := self._unconfirmed.pop(pending.number, None)) and reply != b"":
+            self._wanted |= dict.fromkeys(unpack(reply) if reply else keys)
+            self._needs_commands |= bool(reply)
         elif reply and (lost := unpack(reply)):
             log.error("shard %s: the leader's datastore refuses the values of %.200r", self._name, lost)
+            self._doubt(lost)
 
     def next_job(self) -> Job[None] | None:
         if self._unread is not None:
@@ -393,7 +399,7 @@ class HandOver:
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
             self._source, self._fork = self._env.host.nonce(), self._copy.clean
-        is_portable = bool(self._refused) and not is_wanted
+        is_portable = self._needs_commands if is_wanted else bool(self._refused)
         if not (is_wanted or is_portable or self._listed):
             assert self._cursor is not None
             after, found = yield from datastore.scan(self._cursor, KEYS_AT_ONCE)
@@ -420,6 +426,8 @@ class HandOver:
         pending = self._send_page(payload)
         if is_conditional:
             self._scanned[pending.number] = keys
+        elif is_wanted and not (is_portable or datastore.flush_rules):
+            self._unconfirmed[pending.number] = keys
         if is_wanted:
             for key in keys:
                 del self._wanted[key]
@@ -475,12 +483,6 @@ class HandOver:
         """Return the timestamp of a value to hand over. A copied value loses a tie: the leader has then merged that
         write, and its value has both sides' writes."""
         return max(timestamp - 1, 0) if seq <= self._unsure_through else timestamp
-
-
-def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:
-    """Return the payload of a VALUES request that leaves the leader's keys alone."""
-    writes = existing(datastore, values)
-    return source, writes, {write[KEYS][0]: 0 for write in writes}, True
 
 
 def _early_in(entry: Entry) -> list[Operation]:

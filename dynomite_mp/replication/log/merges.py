@@ -1,9 +1,9 @@
 """The leader's side of hand-overs: it turns the entries and values of isolated leaders into writes of its own.
 
-Of two whole values, the one with the later write wins. An expiry is no write, so that value may be missing more than
-the other side's writes.
-
-Invariant: if an expiry may have changed either value, the value that loses is set aside.
+Invariants:
+- of two whole values, the one with the later write wins. The other is set aside if the winner is missing its writes, or
+  may be the result of an expiry. A cache drops it;
+- a page of values is merged only in a form that the datastore can read. The reply names the keys that it has refused.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -170,6 +170,12 @@ class Merges:
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
+    def refusal(self, batch: Batch, request: Request, failed: list[bytes]) -> Job[bytes]:
+        """Return the reply to a page of values. A value without a timestamp also fails if its key exists."""
+        if failed and not any(request.payload[VALUES_TIMESTAMPS].values()):
+            failed = yield from self._copy.datastore.missing(failed)
+        return pack(keys) if (keys := [*batch.wanted.get(request.number, ()), *failed]) else b""
+
     def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> list[Operation]:
         """Set aside the writes of unknown order, and return the operations without them. A cache deletes those items
         instead."""
@@ -195,6 +201,9 @@ class Merges:
         if values.is_doubtful:
             yield from self._set_aside_changed(merge, by_first_key(values.writes))
             return
+        if any(timestamps.values()) and not (yield from self._executor.accepts(values.writes)):
+            batch.wanted[request.number] += timestamps
+            return
         self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
         rules, source = datastore.flush_rules, request.payload[MERGE_SOURCE]
         unordered = [one for one in values.writes if merge.predates_history(timestamps.get(one[KEYS][0], 0))]
@@ -208,7 +217,7 @@ class Merges:
             if key in values.lifetimes and value:
                 own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
                 reply = RENEWED if own and merge.is_complete else None
-            is_conflict = own is None and timestamp and not rules
+            is_conflict = own is None and timestamp and not (rules or self._env.limits.is_cache or datastore.evicts)
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
@@ -216,7 +225,7 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
-            if is_conflict and _may_hide_expiry(merge, values, key, takes=bool(own)):
+            if is_conflict and _drops_writes(merge, values, key, takes=bool(own)):
                 replaced += [key] if own else []
                 refused += [] if own or merge.predates_history(timestamp) else existing(datastore, value)
         if refused:
@@ -274,14 +283,17 @@ class Merges:
         batch.has_commands = True
 
 
-def _may_hide_expiry(merge: Merge, values: Values, key: bytes, *, takes: bool) -> bool:
+def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:
+    """Return the payload of a VALUES request that leaves the leader's keys alone."""
+    writes = existing(datastore, values)
+    return source, writes, {write[KEYS][0]: 0 for write in writes}, True
+
+
+def _drops_writes(merge: Merge, values: Values, key: bytes, *, takes: bool) -> bool:
     """Return whether the value that loses is to be set aside. `takes`: the sender's value wins."""
-    if values.expired_ms:
-        return True
-    if not takes and merge.has_overwritten(key, values.timestamps[key]):
-        return False
-    may_expire = key in values.replaced or key in values.lifetimes or merge.has_written_expiring([key])
-    return may_expire and merge.has_written(key, values.replaced.get(key, 0))
+    if not (takes or values.expired_ms):
+        return not merge.has_overwritten(key, values.timestamps[key])
+    return bool(values.expired_ms) or merge.has_written(key, values.replaced.get(key, 0))
 
 
 def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:

@@ -16,9 +16,9 @@ from dynomite_mp.protocol.log.entries import WRITES, unpack
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.records import Request
-from dynomite_mp.replication.log.hand_over import additions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.merges import additions
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard

@@ -69,7 +69,8 @@ class ReplicationWorker(Worker):
         self.calls = PeerCalls(self._loop, context.port.slab, self._ways)
         self._tasks: list[asyncio.Task[None]] = []
         self._file_sync = file_sync_of(context)
-        self._log_sync = FileSync(context.data_dir, ("*/entries-*", "*/outbox-*"), self._sync_pause_s, "log")
+        synced = "*/entries-*", "*/outbox-*", "../set-aside*"
+        self._log_sync = FileSync(context.data_dir, synced, self._sync_pause_s, "log")
         self._views = ClusterViews(config, context.data_dir)
         self._topology = self._views.view.topology
         self._fanout: FanoutProcess | None = None

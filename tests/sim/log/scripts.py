@@ -5,7 +5,7 @@ from dynomite_mp.protocol.log.framing import frame_of, opened
 from dynomite_mp.protocol.log.messages import BLIND, Requests
 from dynomite_mp.protocol.redis import transactions
 
-from .runs import Asker, send
+from .runs import Asker, ask, partition, send, settle, started
 from .world import UNIX_START_US
 
 
@@ -78,3 +78,18 @@ def slow_down(world, sender, target, delay_us):
 
     world.carry, world.latency_us = slowly, lambda: 100
     world.run(3)
+
+
+def partitioned(*commands, limits=None):
+    world = started(limits=limits)
+    leader, alone, _ = leader_first(world)
+    for command in commands:
+        ask(leader, *command.split(), level="DC_QUORUM")
+    settle(world)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    return world, leader, alone, heal
+
+
+def conflicts_in(world):
+    return b"".join(name[1] for name in world.counts if name[0] == "set aside as a conflict")

@@ -273,12 +273,6 @@ def test_a_rename_survives_the_return_of_a_datacenter_that_has_lost_its_log():
     assert [stored(side, key) for side in (one, other) for key in ("{k}old", "{k}new")] == [None, b"v"] * 2
 
 
-@pytest.fixture
-def portable_values(monkeypatch):
-    """The simulator's DUMP is no RDB, so without this no value could travel as ordinary commands."""
-    monkeypatch.setattr(store, "plain_value", lambda dump, **_: dump)
-
-
 @pytest.mark.usefixtures("portable_values")
 def test_an_older_datastore_has_every_value_when_its_catch_up_ends(monkeypatch):
     world, one, other = datacenters(limits=SHORT_LOG)

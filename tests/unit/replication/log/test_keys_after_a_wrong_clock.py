@@ -7,7 +7,7 @@ from dynomite_mp.protocol.log.messages import Decision, Handicap
 from dynomite_mp.replication.log.expired_keys import joined_doubts, suppliers
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.runs import ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, replica_of, stored
+from tests.sim.log.scripts import conflicts_in, leader_first, partitioned, replica_of, stored
 from tests.sim.log.store import Store
 
 
@@ -182,17 +182,6 @@ def test_a_value_is_set_aside_before_one_from_after_an_expiry_replaces_it(is_wro
     assert any(name[0] == "set aside as a conflict" and b"precious" in name[1] for name in world.counts)
 
 
-def partitioned(*commands, limits=None):
-    world = started(limits=limits)
-    leader, alone, _ = leader_first(world)
-    for command in commands:
-        ask(leader, *command.split(), level="DC_QUORUM")
-    settle(world)
-    heal = partition(world, [alone.member])
-    world.run(1.5)
-    return world, leader, alone, heal
-
-
 @pytest.mark.parametrize("renames", [["{k}a {k}c"], ["{k}a {k}b", "{k}b {k}c"]])
 @pytest.mark.parametrize("target", ["SET other x", "SET {k}c old", "SET {k}c old PX 200000"])
 def test_a_wrong_clock_does_not_affect_the_rename_of_a_key_without_a_deadline(target, renames):
@@ -205,10 +194,6 @@ def test_a_wrong_clock_does_not_affect_the_rename_of_a_key_without_a_deadline(ta
     settle(world)
     assert [stored(alone, "{k}" + name) for name in "abc"] == [None, None, b"new"] and not differences(world)
     assert not replica_of(alone).copy.ballot.has_lost_writes
-
-
-def conflicts_in(world):
-    return b"".join(name[1] for name in world.counts if name[0] == "set aside as a conflict")
 
 
 @pytest.mark.parametrize(

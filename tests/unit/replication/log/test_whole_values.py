@@ -1,0 +1,67 @@
+"""A hand-over merges a whole value, or sets it aside."""
+
+import pytest
+
+from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, MODIFY
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+from tests.sim.log.runs import ask, differences, settle
+from tests.sim.log.scripts import conflicts_in, partitioned, replica_of, stored
+from tests.sim.log.store import Store
+
+
+@pytest.mark.usefixtures("portable_values")
+@pytest.mark.parametrize("refused", [{b"RESTORE"}, {b"RESTORE", b"RPUSH"}], ids=["its dump", "every form"])
+def test_a_renamed_value_survives_a_leader_that_refuses_it(refused, monkeypatch):
+    world, leader, alone, heal = partitioned("RPUSH {k}a precious")
+    execute = Store.execute
+
+    def refusing(own, words, now_ms):
+        return b"-ERR refused\r\n" if own is leader.store and words[0] in refused else execute(own, words, now_ms)
+
+    monkeypatch.setattr(Store, "execute", refusing)
+    assert ask(alone, "RENAME", "{k}a", "{k}b") == b"OK"
+    heal()
+    settle(world)
+    is_merged = b"RPUSH" not in refused
+    assert stored(alone, "{k}b") == ([b"precious"] if is_merged else None) and not differences(world)
+    is_saved = any(name[0] == "set aside" and b"precious" in name[1] for name in world.counts)
+    assert is_saved == replica_of(alone).copy.ballot.has_lost_writes != is_merged
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["the minority wins", "the majority wins"])
+def test_the_value_that_loses_a_conflict_is_set_aside(order):
+    world, *sides, heal = partitioned("SET k +")
+    for machine, text in zip(sides[::order], ("early", "later"), strict=True):
+        assert ask(machine, "APPEND", "k", text) == 6
+    heal()
+    settle(world)
+    assert stored(sides[0], "k") == b"+later" and b"+early" in conflicts_in(world)
+
+
+def write_of(step):
+    """A number is the deadline that a check has found for the field."""
+    if isinstance(step, int):
+        return EXPECT, 0, (b"h",), request(b"HPEXPIRETIME", b"h", b"FIELDS", 1, b"f"), b"*1\r\n:%d\r\n" % step, 0
+    return MODIFY, 0, (b"h",), request(*step.encode().split()), b"", 0
+
+
+@pytest.mark.parametrize(
+    ("ours_ms", "ours", "their_deadline", "expected"),
+    [
+        (1000, ["HSET h other 1"], 5000, ["HINCRBY h f 1", "HDEL h f"]),
+        (1000, ["HINCRBY h f 7", 5000], 5000, ["HDEL h f"]),
+        (6000, ["HINCRBY h f 7", -1], 5000, ["HINCRBY h f 1", "HDEL h f", "HINCRBY h f 7"]),
+        (1000, ["HSET h f 7"], 5000, ["HINCRBY h f 1"]),
+        (1000, ["HPERSIST h FIELDS 1 f", -1], 5000, ["HINCRBY h f 1"]),
+        (1000, ["HPEXPIREAT h 5000 FIELDS 1 f", 5000], -1, []),
+    ],
+)
+def test_a_merged_increment_does_not_create_an_expired_field(ours_ms, ours, their_deadline, expected):
+    rules = KeyConflicts()
+    rules.note_fork(True)
+    for step in ours:
+        rules.note(1000 * ours_ms, write_of(step), False)
+    merged = (rules.merge(2_000_000, write_of(step), 0, 9000) for step in ("HINCRBY h f 1", their_deadline))
+    assert [b" ".join(words_in(write[COMMAND])).decode() for own in merged for write in own] == expected
