@@ -69,7 +69,7 @@ cdef class KeyConflicts:
     cdef set families
     cdef dict assigned              # field: when, and whether that has left a value
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
-    cdef dict field_deadlines       # field: when this side has first seen its deadline, and the last one that was in time
+    cdef dict field_deadlines       # field: when this side has first seen its deadline, and the last one set in time
     cdef dict popped                # how often this side has popped each element from before the partition
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
@@ -231,16 +231,19 @@ cdef class KeyConflicts:
         for field, deadline in deadlines_in(check):
             if not 0 < deadline < now_ms + EXPIRY_MARGIN_MS:
                 continue
-            later = later_than(self.added.get(field, []), deadline * 1000)
-            if self.last == NEVER or len(later) > UNFOLDED_MOST:
+            if self.last == NEVER:
                 return None
             since, own = self.field_deadlines.get(field, (deadline * 1000, 0))
+            if own == deadline <= now_ms:       # `merge` has dropped the increment
+                continue
             replaced = max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN])
             if replaced == NEVER and self.families <= {"hash"} and (since >= deadline * 1000 or own == deadline):
+                if later_than(self.added.get(field, []), deadline * 1000):
+                    return None                 # this side has created it again, perhaps with a new deadline
                 key = words_in(check[COMMAND])[1]
                 command = (request(b"HDEL", key, field) if deadline <= now_ms
                            else request(b"HPEXPIREAT", key, deadline, b"FIELDS", 1, field))
-                writes += [(REPLAY, check[DATABASE], check[KEYS], command, b"", 0), *(replayed(later) or ())]
+                writes.append((REPLAY, check[DATABASE], check[KEYS], command, b"", 0))
         return writes
 
     cdef list modified(self, int64_t timestamp, tuple write, Parsed found):

@@ -226,7 +226,7 @@ class Merge:
         return is_logged or self._was_here.get(key, False) or row.timestamp > after_us
 
     def has_overwritten(self, key: bytes, after_us: int) -> bool:
-        return max(self._deadlines_of(key).overwritten_us, self._dropped_row(key).replaced_us) > after_us
+        return max(self._deadlines_of(key).set_us, self._dropped_row(key).replaced_us) > after_us
 
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
         """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""

@@ -225,6 +225,8 @@ class Deadlines:
     """The last earlier deadline that has passed before its replacement."""
     overwritten_us: int = 0
     """By the leader's side."""
+    set_us: int = 0
+    """The same, without commands such as RENAME, which build on the earlier value."""
     created_us: int = 0
     """By the leader's side, with a write that found no key."""
     changed_us: int = 0
@@ -239,6 +241,7 @@ class Deadlines:
         if kind == OVERWRITE:
             self.replaced_us = max(self.replaced_us, timestamp)
             self.overwritten_us = max(self.overwritten_us, 0 if is_merged else timestamp)
+            self.set_us = max(self.set_us, 0 if is_merged or write[KIND] == RELOAD else timestamp)
         is_creation = (deadline_ms == NEW_KEY and not is_merged) or (kind == CREATE and deadline_ms > 0)
         if is_creation and not is_merged:
             self.created_us = timestamp

@@ -1,3 +1,5 @@
+"""Fixtures of the replication log's simulator tests."""
+
 import pytest
 
 from dynomite_mp.datastore.redis import store

@@ -1,3 +1,5 @@
+"""A shard whose followers' datastores hang says so."""
+
 from dynomite_mp.workers.io.log.report import replica_rows
 from tests.sim.log.runs import ask, settle, started
 from tests.sim.log.scripts import leader_first, replica_of

@@ -51,8 +51,7 @@ def write_of(step):
     ("ours_ms", "ours", "their_deadline", "expected"),
     [
         (1000, ["HSET h other 1"], 5000, ["HINCRBY h f 1", "HDEL h f"]),
-        (1000, ["HINCRBY h f 7", 5000], 5000, ["HDEL h f"]),
-        (6000, ["HINCRBY h f 7", -1], 5000, ["HINCRBY h f 1", "HDEL h f", "HINCRBY h f 7"]),
+        (1000, ["HINCRBY h f 7", 5000], 5000, []),
         (1000, ["HSET h f 7"], 5000, ["HINCRBY h f 1"]),
         (1000, ["HPERSIST h FIELDS 1 f", -1], 5000, ["HINCRBY h f 1"]),
         (1000, ["HPEXPIREAT h 5000 FIELDS 1 f", 5000], -1, []),
@@ -65,3 +64,19 @@ def test_a_merged_increment_does_not_create_an_expired_field(ours_ms, ours, thei
         rules.note(1000 * ours_ms, write_of(step), False)
     merged = (rules.merge(2_000_000, write_of(step), 0, 9000) for step in ("HINCRBY h f 1", their_deadline))
     assert [b" ".join(words_in(write[COMMAND])).decode() for own in merged for write in own] == expected
+
+
+def test_a_field_that_was_created_again_needs_the_whole_value():
+    rules = KeyConflicts()
+    rules.note_fork(True)
+    for step in "HINCRBY h f 7", "HPEXPIREAT h 99000 FIELDS 1 f", 99000:
+        rules.note(6_000_000, write_of(step), False)
+    assert rules.merge(2_000_000, write_of(5000), 0, 9000) is None
+
+
+def test_a_value_that_loses_to_a_rename_is_set_aside():
+    world, leader, alone, heal = partitioned("RPUSH {q} old")
+    assert [ask(alone, "RPUSH", "{q}", "job"), ask(leader, "RENAME", "{q}", "{q}batch")] == [2, b"OK"]
+    heal()
+    settle(world)
+    assert b"job" in conflicts_in(world)
