@@ -202,8 +202,10 @@ class Merges:
             yield from self._set_aside_changed(merge, by_first_key(values.writes))
             return
         if any(timestamps.values()) and not (yield from self._executor.accepts(values.writes)):
-            batch.wanted[request.number] += timestamps
-            return
+            if len(request.payload) > VALUES_TIMESTAMPS + 1:
+                batch.wanted[request.number] += timestamps
+                return
+            set_aside(values.writes, self._env)  # a sender of release 0.3.0 does not repeat a page
         self._env.host.count("log_merge_conflicts", sum(map(merge.is_concurrent, timestamps)))
         rules, source = datastore.flush_rules, request.payload[MERGE_SOURCE]
         unordered = [one for one in values.writes if merge.predates_history(timestamps.get(one[KEYS][0], 0))]

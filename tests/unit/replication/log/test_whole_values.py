@@ -6,6 +6,7 @@ from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, MODIFY
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
+from dynomite_mp.replication.log.hand_over import HandOver
 from tests.sim.log.runs import ask, differences, settle
 from tests.sim.log.scripts import conflicts_in, partitioned, replica_of, stored
 from tests.sim.log.store import Store
@@ -28,6 +29,24 @@ def test_a_renamed_value_survives_a_leader_that_refuses_it(refused, monkeypatch)
     assert stored(alone, "{k}b") == ([b"precious"] if is_merged else None) and not differences(world)
     is_saved = any(name[0] == "set aside" and b"precious" in name[1] for name in world.counts)
     assert is_saved == replica_of(alone).copy.ballot.has_lost_writes != is_merged
+
+
+def test_a_page_that_its_sender_cannot_repeat_is_merged_in_part_and_set_aside(monkeypatch):
+    """Release 0.3.0 sends only the values and their timestamps, and ignores the reply."""
+    world, leader, alone, heal = partitioned("RPUSH {k}a precious")
+    execute = Store.execute
+
+    def refusing(own, words, now_ms):
+        return b"-ERR refused\r\n" if own is leader.store and words[0] == b"RESTORE" else execute(own, words, now_ms)
+
+    monkeypatch.setattr(Store, "execute", refusing)
+    monkeypatch.setattr(HandOver, "_with_history", lambda _, *fields: fields)
+    monkeypatch.setattr(HandOver, "_stored", lambda *_: None)
+    assert ask(alone, "RENAME", "{k}a", "{k}b") == b"OK"
+    heal()
+    settle(world)
+    assert stored(leader, "{k}a") is None and not differences(world)
+    assert any(name[0] == "set aside" and b"precious" in name[1] for name in world.counts)
 
 
 @pytest.mark.parametrize("order", [1, -1], ids=["the minority wins", "the majority wins"])
