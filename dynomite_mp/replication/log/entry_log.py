@@ -105,6 +105,11 @@ class EntryLog:
             self.was_damaged = True
             self._find_terms()
 
+    def announce_reads(self, note_large: Callable[[int], None]) -> None:
+        """Call `note_large` before each read. A leader that reads a large entry would otherwise be replaced, and its
+        successor would read the same entry."""
+        self._records.before_read = note_large
+
     def _find_terms(self) -> None:
         """Read the terms from the entries, because their file is damaged or outdated."""
 

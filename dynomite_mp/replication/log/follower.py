@@ -363,6 +363,7 @@ class Follower:
         while self._unapplied and len(packed) < most and size_bytes < APPLY_BYTES:
             packed.append(self._unapplied.popleft())
             size_bytes += len(packed[-1])
+        self._env.note_large(size_bytes)  # a copy may have held the entry back since its arrival
         return packed
 
     def _note_applied(self, entries: list[Entry]) -> None:

@@ -72,7 +72,6 @@ class MissingEntries:
         count = min(count, copy.commit - seq) if seq < copy.commit else count  # the others may be uncommitted
         continues = count > 0 and whole.term_at(seq) == term and copy.ballot.base == fetch.base
         packed = whole.read(seq + 1)[:count] if continues else []
-        self._env.note_large(sum(map(len, packed)))
         self._env.send(member, copy.name, Entries(fetch.after, packed, copy.commit))
 
     def accepts(self, sender: str, message: Entries) -> bool:

@@ -45,6 +45,9 @@ class Limits(NamedTuple):
 class Records(Protocol):
     """A numbered sequence of byte strings that outlives the process. Any method may raise OSError."""
 
+    before_read: Callable[[int], None]
+    """Gets the size in bytes of each read, which blocks the process."""
+
     @property
     def first(self) -> int: ...
     @property

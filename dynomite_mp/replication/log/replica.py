@@ -94,6 +94,7 @@ class Replica(Jobs):
         disk = TimedDisk(env, host.disk(shard))
         copy = LocalCopy(shard.name, host.datastore(shard), disk, origins_most, has_crashed)
         super().__init__(env, shard, copy)
+        copy.log.announce_reads(env.note_large)
         self.source = Source(env, shard, self.copy)
         self.strays = Strays(self, host)
         self.source.may_have_changed = self.strays.may_have_changed_values

@@ -20,12 +20,17 @@ class MemoryRecords:
         self.is_full = self.was_damaged = False
         self.first = 1
         self.items = []  # each record with its checksum
+        self.before_read = lambda size_bytes: None
 
     @property
     def last(self):
         return self.first + len(self.items) - 1
 
+    def __getstate__(self):
+        return vars(self) | {"before_read": lambda size_bytes: None}  # a copy of the files has no process
+
     def reopened(self):
+        self.before_read = lambda size_bytes: None
         intact = [checksums.is_intact(*item) for item in self.items]
         self.was_damaged = not all(intact)
         while intact and not intact.pop():
@@ -40,6 +45,7 @@ class MemoryRecords:
     def peek(self, number, size_bytes):
         at, found = number - self.first, []
         for record, checksum in self.items[at : at + 1 + size_bytes // 8192]:
+            self.before_read(len(record))
             if not checksums.is_intact(record, checksum):
                 break
             found.append(record)

@@ -19,9 +19,12 @@ class SlowMachine(Machine):
     def _save(self, disk, name, content, *, sync):
         type(disk).save(disk, name, content, sync=sync)
         if sync and self.sync_us:
-            self._free_us = self.monotonic_us() + self.sync_us
-            self.pause(True)
-            self.world.at(self._blocked_us, lambda: self.pause(bool(self._blocked_us)))
+            self.block(self.sync_us)
+
+    def block(self, for_us):
+        self._free_us = self.monotonic_us() + for_us
+        self.pause(True)
+        self.world.at(self._blocked_us, lambda: self.pause(bool(self._blocked_us)))
 
     @property
     def _blocked_us(self):

@@ -20,7 +20,7 @@ cdef class SpareSpace:
 @cython.final
 cdef class SegmentFiles:
     cdef object _directory, _note, _name, _fd, _readable_from
-    cdef public object last, was_damaged
+    cdef public object last, was_damaged, before_read
     cdef list _segments
     cdef SpareSpace _spare
 

@@ -112,6 +112,7 @@ class SegmentFiles:
         self._name = name
         self._fd = -1
         self._readable_from = 0
+        self.before_read: Callable[[int], None] = lambda _: None
         paths = sorted(directory.glob(f"{name}-*[0-9]"))
         self._segments = [Segment(int(path.name.rpartition("-")[2]), path, path.stat().st_size) for path in paths]
         self._segments = self._segments or [self._new_segment(1)]
@@ -134,10 +135,15 @@ class SegmentFiles:
         path.touch(0o600)
         return Segment(first, path, 0, array("Q"))
 
+    def _ends_of(self, segment: Segment) -> "array[int]":
+        if segment.ends is None:
+            self.before_read(segment.size_bytes)
+        return segment.index()
+
     def _reopen(self, records: int | None = None) -> None:
         """Appends go to the newest segment from now on, behind so many of its records."""
         newest = self._segments[-1]
-        ends = newest.index()
+        ends = self._ends_of(newest)
         del ends[len(ends) if records is None else records :]
         newest.size_bytes, self.last = ends[-1] if ends else 0, newest.first + len(ends) - 1
         self.close()
@@ -197,11 +203,12 @@ class SegmentFiles:
 
     def peek(self, number: int, size_bytes: int) -> list[bytes]:
         segment = self._segments[self._place_of(number)]
-        ends, at = segment.index(), number - segment.first
+        ends, at = self._ends_of(segment), number - segment.first
         if at >= len(ends):
             return []
         start = ends[at - 1] if at else 0
         stop = max(at + 1, bisect_right(ends, start + size_bytes))
+        self.before_read(ends[stop - 1] - start)
         content, found = _content_of(segment.path, start, ends[stop - 1] - start), []
         for begin, end in pairwise([start, *ends[at:stop]]):
             record = content[begin - start + HEAD.size : end - start]

@@ -2,6 +2,9 @@
 
 import pytest
 
+from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, LARGE_BYTES
+from tests.sim.log.disk import MemoryRecords
+from tests.sim.log.runs import ask
 from tests.sim.log.scripts import leader_first, replica_of
 from tests.sim.log.slow_disks import SlowMachine
 from tests.sim.log.world import World
@@ -48,3 +51,23 @@ def test_a_log_have_voted_on_slow_disks(slow, sync_s):
         machine.sync_us = int(sync_s * 1e6)
     world.start()
     assert world.run(5 + 15 * sync_s, world.is_settled)
+
+
+def test_a_leader_stays_while_it_reads_a_large_entry_for_a_follower(monkeypatch):
+    world, peek = slow_world(3), MemoryRecords.peek
+    world.start()
+    assert world.run(10, world.is_settled)
+    leader, away, _ = leader_first(world)
+    away.kill()
+    assert ask(leader, "SET", "large", "x" * 5 * LARGE_BYTES, level="DC_QUORUM") == b"OK"
+    world.run(3)
+
+    def slowly(records, *arguments):
+        found = peek(records, *arguments)
+        leader.block(1000 * sum(map(len, found)) // COPIED_BYTES_PER_MS)
+        return found
+
+    monkeypatch.setattr(MemoryRecords, "peek", slowly)
+    elections = world.counts["log_elections"]
+    away.start()
+    assert world.run(20, world.is_settled) and world.counts["log_elections"] == elections

@@ -364,3 +364,11 @@ def test_a_flipped_bit_in_a_length_costs_no_record(reopen, tmp_path, bit):
     content[bit // 8] ^= 1 << bit % 8
     segments(tmp_path)[-1].write_bytes(content)
     assert_holds(reopen(), 1, 10)
+
+
+def test_every_read_is_announced_with_its_size(reopen):
+    records, sizes = reopen(), []
+    records.before_read = sizes.append
+    assert records.read(1, 0) + records.read(2, 200) == [record(1), record(2), record(3)]
+    records.truncate(6)
+    assert sizes == [100 * IN_SEGMENT, 100, 200, 100 * IN_SEGMENT]
