@@ -255,11 +255,17 @@ class Disaster:
         self._note_suppliers()
         self.world.at(5000, self._watch_suppliers)
 
+    def _current_shards(self):
+        return self.world.shards
+
     def _note_suppliers(self):
         """A leader whose clock was ahead must report a possible loss if no other replica is whole, or if it has keys
         that it cannot take from another one, because it has written them meanwhile."""
         world = self.world
-        for shard in world.shards:
+        nodes = (one.node for one in world.machines.values() if one.node)
+        if not any(replica.copy.expired_ms for node in nodes for replica in node.replicas.values()):
+            return  # finding the leaders is slow
+        for shard in self._current_shards():
             if (leader := world.leader_of(shard)) and (own := leader.node.replicas[shard.name].copy).expired_ms:
                 others = (one for one in world.machines.values() if one.member in shard.members and one is not leader)
                 self._had_no_supplier |= not any(_can_supply(one, shard) for one in others)

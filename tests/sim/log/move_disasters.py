@@ -125,6 +125,9 @@ class MovingDisaster(Disaster):
                 self._kept[machine] = found
             world.at(100_000, self._watch)
 
+    def _current_shards(self):
+        return [shard for shards in self.world.map.layout.shards.values() for shard in shards]
+
     def _begin(self, name, machines):
         world, names = self.world, [one.name for one in self.world.machines.values()]
         if name in ("partition", "one_way", "partial"):
