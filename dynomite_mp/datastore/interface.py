@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from dynomite_mp.datastore.work import Applied, Executed, Work
 from dynomite_mp.errors import StoreError
-from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Entry, Write
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, Entry, Operation, Write
 from dynomite_mp.protocol.log.records import compile_constructors
 from dynomite_mp.protocol.log.slices import Strings, Writes
 
@@ -383,6 +383,12 @@ class Datastore(Protocol):
 
     def emptied_by(self, write: Write) -> Collection[int]:
         """The databases whose keys a write without keys deletes or moves."""
+
+    def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        """Give each write of a handed-over entry what Conflicts.merge must know of the entry's later writes."""
+
+    def is_dump(self, write: Write) -> bool:
+        """Whether it is an overwrite that may stand for a change of the earlier value, whose effect was unknown."""
 
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         """The same write with that deadline, if it sets one. 0 is none. A cache may keep the write's own."""

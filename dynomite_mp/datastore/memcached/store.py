@@ -32,6 +32,7 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     WRITES,
     Entry,
+    Operation,
     Write,
 )
 from dynomite_mp.protocol.memcache.cas_ids import MARKS, CasIds
@@ -97,6 +98,12 @@ class MemcacheStore:
 
     def executor(self, side: int = 0) -> MemcacheExecutor:
         return MemcacheExecutor(self._transactions, self._keyspace, self._ids)
+
+    def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        return operations
+
+    def is_dump(self, write: Write) -> bool:
+        return False
 
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return write

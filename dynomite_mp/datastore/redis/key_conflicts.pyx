@@ -15,6 +15,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
+from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE, deadlines_in
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_conflicts import (
     NEW_ID, StreamConflicts, have_rising_ids, reads_by_key, with_any_id,
@@ -69,7 +70,7 @@ cdef class KeyConflicts:
     cdef set families
     cdef dict assigned              # field: when, and whether that has left a value
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
-    cdef dict field_deadlines       # field: when this side has first seen its deadline, and the last one set in time
+    cdef dict field_deadlines       # field: for each of its values here, the first check and the last deadline
     cdef dict popped                # how often this side has popped each element from before the partition
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
@@ -129,10 +130,13 @@ cdef class KeyConflicts:
             self.stream_rules().note(write, False)
 
     cdef note_field_deadlines(self, int64_t timestamp, tuple check):
-        for field, deadline in deadlines_in(check):
-            since, before = self.field_deadlines.get(field, (timestamp, 0))
-            if not 0 < before * 1000 <= timestamp:
-                self.field_deadlines[field] = since, deadline
+        for field, deadline in deadlines_in(check).items():
+            values = self.field_deadlines.setdefault(field, [(timestamp, 0)])
+            since, before = values[-1]
+            if 0 < before * 1000 <= timestamp:
+                values.append((timestamp, deadline))
+            else:
+                values[-1] = since, deadline
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
@@ -209,7 +213,7 @@ cdef class KeyConflicts:
         if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
         if kind == EXPECT:
-            return self.fields_expired(write, now_ms) if self.has_fork else []
+            return None if write[EXPECTED] == NEEDS_VALUE and (self.overwritten == NEVER or self.is_set) else []
         found = PARSER.parsed(write)
         if kind == CREATE and found.meaning is OTHER:
             return self.created(timestamp, write)
@@ -219,32 +223,33 @@ cdef class KeyConflicts:
         self.note_life(timestamp, write)
         if expired_us and min(timestamp, self.born) < expired_us:
             return [reminder_of(write, self.deadline)]  # it belongs to the value that has expired
-        if self.field_deadlines and found.meaning.family == "hash" and found.meaning.action == "add":
-            _, field_ms = self.field_deadlines.get(found.fields[0], (0, 0))
-            if timestamp < field_ms * 1000 <= now_ms * 1000:        # it would create the expired field again
-                return []
+        if found.meaning.family == "hash" and found.meaning.action == "add":
+            return self.field_incremented(timestamp, write, found, now_ms)
         return self.modified(timestamp, write, found)
 
-    cdef list fields_expired(self, tuple check, int64_t now_ms):
-        """An increment creates an expired field again, without a deadline. The check behind it undoes that."""
-        cdef list writes = []
-        for field, deadline in deadlines_in(check):
-            if not 0 < deadline < now_ms + EXPIRY_MARGIN_MS:
-                continue
-            if self.last == NEVER:
-                return None
-            since, own = self.field_deadlines.get(field, (deadline * 1000, 0))
-            if own == deadline <= now_ms:       # `merge` has dropped the increment
-                continue
-            replaced = max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN])
-            if replaced == NEVER and self.families <= {"hash"} and (since >= deadline * 1000 or own == deadline):
-                if later_than(self.added.get(field, []), deadline * 1000):
-                    return None                 # this side has created it again, perhaps with a new deadline
-                key = words_in(check[COMMAND])[1]
-                command = (request(b"HDEL", key, field) if deadline <= now_ms
-                           else request(b"HPEXPIREAT", key, deadline, b"FIELDS", 1, field))
-                writes.append((REPLAY, check[DATABASE], check[KEYS], command, b"", 0))
-        return writes
+    cdef list field_incremented(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
+        """An increment expires with its field. It must not create that field again, or add to a new one."""
+        cdef int64_t deadline = self.deadline_of_field(found.fields[0], timestamp, write[EXPECTED])
+        if 0 < deadline <= now_ms:
+            return []
+        merged = self.modified(timestamp, write, found)
+        if merged and 0 < deadline < now_ms + EXPIRY_MARGIN_MS:     # it may pass before the transaction
+            command = request(b"HPEXPIREAT", found.head[1], deadline, b"NX", b"FIELDS", 1, found.fields[0])
+            merged.append((REPLAY, write[DATABASE], write[KEYS], command, b"", 0))
+        return merged
+
+    cdef int64_t deadline_of_field(self, bytes field, int64_t timestamp, bytes mark) except -1:
+        """Return the deadline of the value that the field had at that time, or 0. `mark`: see merged_fields.py."""
+        cdef int64_t theirs = int(mark[len(FIELD_DEADLINE):]) if mark.startswith(FIELD_DEADLINE) else 0
+        if max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]) != NEVER:
+            theirs = 0
+        for since, own in self.field_deadlines.get(field, ()):
+            if 0 < theirs * 1000 <= since:
+                break
+            if not 0 < own * 1000 <= timestamp:
+                return max(own, 0)
+            theirs = 0      # this side's deadline has ended that value before
+        return theirs
 
     cdef list modified(self, int64_t timestamp, tuple write, Parsed found):
         kind, (family, action, _, _) = write[KIND], found.meaning
@@ -391,14 +396,6 @@ def with_deadline(tuple write, deadline_ms):
     elif kind != EXPECT:
         command = request(b"PEXPIREAT", key, deadline_ms) if deadline_ms else request(b"PERSIST", key)
     return kind, database, keys, command, expected, deadline_ms
-
-
-cdef list deadlines_in(tuple check):
-    """Pair the fields of a check from field_deadlines with their deadlines."""
-    if not check[EXPECTED].startswith(b"*"):
-        return []
-    fields = words_in(check[COMMAND])[4:]
-    return [(field, int(one[1:])) for field, one in zip(fields, elements_of(check[EXPECTED])) if one.startswith(b":")]
 
 
 cdef bint is_about_stream(tuple write) except -1:

@@ -14,7 +14,15 @@ from dynomite_mp.datastore.interface import (
     StoreOptions,
     TimedWrite,
 )
-from dynomite_mp.datastore.redis import elements, field_rewrites, late_overwrites, merge, renames, torn_file
+from dynomite_mp.datastore.redis import (
+    elements,
+    field_rewrites,
+    late_overwrites,
+    merge,
+    merged_fields,
+    renames,
+    torn_file,
+)
 from dynomite_mp.datastore.redis.applier import Applier
 from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.executor import RedisExecutor
@@ -32,7 +40,7 @@ from dynomite_mp.datastore.redis.swaps import emptied_by
 from dynomite_mp.datastore.redis.transactions import EXEC, Rejected, Transactions, trouble
 from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
-from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Entry, Write
+from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Entry, Operation, Write
 from dynomite_mp.protocol.redis.blocking import BEFORE_REDIS_7_2
 from dynomite_mp.protocol.redis.databases import NAME_MARK, named
 from dynomite_mp.protocol.redis.plain_values import has_ambiguous_element, plain_value, search_for_ambiguous
@@ -143,6 +151,12 @@ class RedisStore:
 
     def by_key(self, write: Write) -> list[Write]:
         return by_key(write)
+
+    def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        return merged_fields.marked(operations)
+
+    def is_dump(self, write: Write) -> bool:
+        return merge.name_of(write) == b"restore"
 
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return with_deadline(write, deadline_ms)

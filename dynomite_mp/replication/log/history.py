@@ -3,8 +3,6 @@
 The log has them, so they need no replication of their own, and any new leader can read them.
 """
 
-from array import array
-from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
@@ -12,7 +10,6 @@ from typing import Final
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
-    CHECKPOINT,
     COMMAND,
     CREATE,
     DATABASE,
@@ -25,8 +22,6 @@ from dynomite_mp.protocol.log.entries import (
     MODIFY,
     NEW_KEY,
     NO_DEADLINE,
-    NUMBER,
-    ORIGIN,
     OVERWRITE,
     REPLAY,
     SENT_VALUE,
@@ -49,6 +44,7 @@ from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
 from dynomite_mp.replication.log.renewals import RENEWED, TRANSACTION_MS, Deadlines, Lifetime, by_side, renewed
 from dynomite_mp.replication.log.scans import Scan
+from dynomite_mp.replication.log.shared_requests import SharedRequests
 
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
 NOTE_BYTES: Final = 300  # in memory, beside its content
@@ -95,10 +91,7 @@ class Merge:
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
         self._last_flush_us = 0  # of either side
         self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
-        self._requests: dict[int, array[int]] = {}  # the numbers of each origin, lowest first
-        self._shared: dict[bytes, list[int]] = {}  # commands that both sides have executed, with their times
-        self._highest: dict[int, int] = {}  # the request number of each origin
-        self._checkpointed: list[tuple[int, range, set[bytes]]] = []  # origin, request numbers, keys
+        self.shared = SharedRequests()
         self._since, self._first = since, copy.log.first
         self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
@@ -140,19 +133,16 @@ class Merge:
     def _read(self, entry: Entry) -> Iterator[Note]:
         absent = dict.fromkeys(entry.absent, NEW_KEY)
         unread = entry.present | absent
-        for origin, number, stamped, reply, writes, source in entry.operations:
+        self.shared.note(entry)
+        for _, _, stamped, reply, writes, source in entry.operations:
             timestamp = wall_time(entry, stamped, source)
-            insort(self._requests.setdefault(origin, array("q")), number)
             if self._oldest_us == UNLIMITED and timestamp:
                 self._oldest_us = timestamp
-            if writes and writes[0][KIND] == CHECKPOINT:
-                keys = {write[KEYS][0] for write in writes}
-                for own, last in entry.origins.items():
-                    self._checkpointed.append((own, range(self._highest.get(own, 0) + 1, last + 1), keys))
             has_no_new_write = source == FROM_REMOTE_VALUE and not timestamp  # see write_times.py
             has_no_new_write |= source > FROM_REMOTE_VALUE and reply == RENEWED
             if has_no_new_write or (timestamp < self._concurrent_us and source != self._source):
                 continue
+            is_whole_value = source >= FROM_REMOTE_VALUE and source not in entry.origins  # else it is a merged entry
             for write in (part for whole in writes for part in self._copy.datastore.by_key(whole)):
                 if write[COMMAND] and not write[KEYS]:
                     self._emptied.update(self._copy.datastore.emptied_by(write))
@@ -168,13 +158,12 @@ class Merge:
                     found_ms = unread.pop(key, 0)
                     noted = self._as_creation(write) if found_ms == NEW_KEY and not is_merged else write
                     persists = found_ms == NO_DEADLINE and source <= AT_ONE
-                    note = KeyNote(timestamp, noted, is_merged, needs_value, expires, persists)
+                    is_value = write[KIND] == OVERWRITE and (is_whole_value or self._copy.datastore.is_dump(write))
+                    note = KeyNote(timestamp, noted, is_merged, needs_value, expires, persists, is_value)
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
                         self._add_note(history, note)
                     self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))
                     yield key, NoteKind.WRITE, entry.seq, timestamp, pack(note)
-        for origin, number in entry.origins.items():
-            self._highest[origin] = max(number, self._highest.get(origin, 0))
 
     def _as_creation(self, write: Write) -> Write:
         """Tell the merge rules that a write has found no key, so that no earlier deadline applies to it."""
@@ -225,8 +214,20 @@ class Merge:
         row, is_logged = self._dropped_row(key), not self._conflicts_of(key).merge_value(after_us)
         return is_logged or self._was_here.get(key, False) or row.timestamp > after_us
 
-    def has_overwritten(self, key: bytes, after_us: int) -> bool:
-        return max(self._deadlines_of(key).set_us, self._dropped_row(key).replaced_us) > after_us
+    def has_overwritten(self, write: Write, after_us: int) -> bool:
+        """Return whether a client of this side has set or deleted the key later. The table of changed keys cannot tell
+        that from a dump."""
+        key = write[KEYS][0]
+        dropped_us = 0 if self._copy.datastore.is_dump(write) else self._dropped_row(key).replaced_us
+        return max(history.set_us if (history := self._history_of(key)) else 0, dropped_us) > after_us
+
+    def loses_to_value(self, write: Write, timestamp: int) -> bool:
+        """Return whether the merge drops a write for a later whole value, which was computed without it."""
+        key = write[KEYS][0]
+        value_us = self._loaded[key].value_us if key in self._loaded else 0
+        if not self.is_complete and self._copy.datastore.is_dump(write):
+            value_us = max(value_us, self._dropped_row(key).replaced_after(self._since))
+        return value_us > timestamp and not self.has_overwritten(write, timestamp)
 
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
         """Return whether this side has written a value that the other has renewed, and the log cannot show its fate."""
@@ -256,7 +257,7 @@ class Merge:
     def begin_request(self, operations: Sequence[Operation], following: Iterable[Operation]) -> None:
         """Prepare to merge a request. Each overwrite repeats the later writes of its key. So of a busy key, only the
         last one that waits counts."""
-        writes = (write for one in operations if not self._has_effect(one) for write in one[WRITES])
+        writes = (write for one in operations if not self.shared.has_effect(one) for write in one[WRITES])
         keys = (key for write in writes if write[KIND] == OVERWRITE for key in set(write[KEYS]))
         self._overwrites_left = Counter(key for key in keys if self._notes_of(key) > UNFOLDED_MOST)
         for write in (write for one in following for write in one[WRITES]) if self._overwrites_left else ():
@@ -303,28 +304,11 @@ class Merge:
         """Return whether the leader's side has written the key."""
         return self._was_here.get(key, False) or not self._conflicts_of(key).merge_value(0)
 
-    def has(self, operation: Operation) -> bool:
-        """Return whether the request was executed on both sides, because its coordinator sent it again."""
-        numbers = self._requests.get(operation[ORIGIN], ())
-        is_shared = (at := bisect_left(numbers, operation[NUMBER])) < len(numbers) and numbers[at] == operation[NUMBER]
-        for write in operation[WRITES] if is_shared else ():
-            self._shared.setdefault(write[COMMAND], []).append(operation[TIMESTAMP])
-        return is_shared
-
-    def _has_effect(self, operation: Operation) -> bool:
-        """Return whether the leader already has an operation's effect. A leader's datastore can have executed a request
-        that its log is missing. It has then checkpointed those keys."""
-        origin, number = operation[ORIGIN], operation[NUMBER]
-        return any(
-            origin == own and number in numbers and all(keys.issuperset(write[KEYS]) for write in operation[WRITES])
-            for own, numbers, keys in self._checkpointed
-        )
-
     def writes_for(
         self, operation: Operation, present: dict[bytes, int], lifetimes: Mapping[bytes, Lifetime], now_ms: int
     ) -> tuple[list[Write], list[bytes]]:
         """Return the writes that merge an operation, and the keys for which the other side's whole value is needed."""
-        if self._has_effect(operation):  # not executed, and kept in case this leader has to hand it over
+        if self.shared.has_effect(operation):  # not executed, and kept in case this leader has to hand it over
             return as_kept(operation[WRITES]), []
         if self._flushed_us and not any(self._outlives_flush(key) for one in operation[WRITES] for key in one[KEYS]):
             self._unflushed.update(key for one in operation[WRITES] if one[KIND] == MODIFY for key in one[KEYS])
@@ -352,7 +336,7 @@ class Merge:
                 self.set_aside += [write] if self.cost_of([write]) > REPEATED_MOST else []
             else:
                 self._room -= len(merged[1:])
-                repeated = self._repeated(replays.pop(keys, ()), operation[TIMESTAMP]) if merged and is_late else []
+                repeated = self.shared.repeated(replays.pop(keys, ()), when) if merged and is_late else []
                 if lifetime:
                     repeated = [self._copy.datastore.with_deadline(one, lifetime.last_ms) for one in repeated]
                 writes += [*merged[:1], *repeated, *merged[1:]]
@@ -395,7 +379,7 @@ class Merge:
         if not (self.is_complete and lifetime.changed_us and self._deadlines_of(key).has_reminders):
             return None
         notes = (unpack(one)[:3] for _, one in self._scratch.page(key, -1, UNLIMITED))
-        ours, theirs = by_side(notes, first_us, lifetime.began_us, self._shared)
+        ours, theirs = by_side(notes, first_us, lifetime.began_us, self.shared.commands)
         return renewed(self._copy.datastore, value, self._conflicts_of(key), ours, theirs, now_ms)
 
     def _is_due(self, write: Write, timestamp: int) -> bool:
@@ -410,16 +394,6 @@ class Merge:
             self.set_aside.append(write)
             return False
         return True
-
-    def _repeated(self, replays: Sequence[Write], timestamp: int) -> list[Write]:
-        """Return the `replays` that the merge rules do not repeat, because the leader has not executed them since the
-        logs diverged. `replays` are later writes that the other side has repeated on top of a late overwrite."""
-        found, seen = list[Write](), Counter[bytes]()
-        for write in replays:
-            seen[write[COMMAND]] += 1
-            if seen[write[COMMAND]] > sum(when > timestamp for when in self._shared.get(write[COMMAND], ())):
-                found.append(write)
-        return found
 
     def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
         """Return the other side's whole values that win. A value without a timestamp is older than every write."""

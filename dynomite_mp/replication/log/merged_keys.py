@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dynomite_mp.datastore.interface import Conflicts, Datastore
-from dynomite_mp.protocol.log.entries import EMPTIED, EXPECTED, Write
+from dynomite_mp.protocol.log.entries import EMPTIED, EXPECTED, KIND, OVERWRITE, Write
 from dynomite_mp.replication.log.renewals import Deadlines
 
 
@@ -18,6 +18,8 @@ class KeyNote(NamedTuple):
     expires: bool
     persists: bool
     """It is a client's first write in an entry, and has found the key without a deadline."""
+    is_value: bool
+    """It is an overwrite with the result of other writes. Unlike a client's SET, it was not meant to replace any."""
 
 
 @dataclass(slots=True)
@@ -32,10 +34,17 @@ class KeyHistory:
     replaced_us: int = 0
     merged_replaced_us: int = 0
     """In a cache: when the leader's side has last replaced the value, and when a merged write has."""
+    set_us: int = 0
+    value_us: int = 0
+    """The last overwrite of the leader's side without `is_value`, and the last one with it."""
     deadlines: Deadlines = field(default_factory=Deadlines)
 
     def add(self, note: KeyNote, datastore: Datastore) -> None:
-        timestamp, write, is_merged, _, expires, persists = note
+        timestamp, write, is_merged, _, expires, persists, is_value = note
+        if is_value and not is_merged:
+            self.value_us = max(self.value_us, timestamp)
+        elif write[KIND] == OVERWRITE and not is_merged:
+            self.set_us = max(self.set_us, timestamp)
         self.notes, self.expires = self.notes + 1, self.expires or expires
         if self.deadlines.deadline_ms and (persists or write[EXPECTED] == EMPTIED):
             self.note_emptied()

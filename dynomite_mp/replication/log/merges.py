@@ -3,16 +3,32 @@
 Invariants:
 - of two whole values, the one with the later write wins. The other is set aside if the winner is missing its writes, or
   may be the result of an expiry. A cache drops it;
+- a whole value in a log is no client's overwrite, so a value whose writes it replaces is set aside too;
 - a page of values is merged only in a form that the datastore can read. The reply names the keys that it has refused.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
-from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, KEYS, TIMESTAMP, WRITES, Operation, Write, entry_of
+from dynomite_mp.protocol.log.entries import (
+    AT_ONE,
+    COMMAND,
+    CREATE,
+    EXPECT,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    RELOAD,
+    TIMESTAMP,
+    WRITES,
+    Operation,
+    Write,
+    entry_of,
+)
 from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS, MERGE_SOURCE, VALUES, VALUES_TIMESTAMPS, Contents
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
@@ -60,6 +76,10 @@ class Source:
     """That of the request with the flush."""
     meets_expiry: bool = False
     """Both sides have written one of its keys, which may have expired early here."""
+    saved: set[bytes] = field(default_factory=set)
+    """The keys whose values here were set aside before a dump replaced them."""
+    merges_value: dict[bytes, bool] = field(default_factory=dict)
+    """By each key whose whole value was asked for. False: that value is only set aside."""
 
 
 class Merges:
@@ -138,20 +158,26 @@ class Merges:
 
     def add(self, batch: Batch, origin: int, request: Request, waiting: Iterable[Asked]) -> Job[None]:
         number, (source, *payload) = request.number, request.payload
-        merge = self._source_of(request).merge
+        merge = (state := self._source_of(request)).merge
         wanted = batch.wanted[number] = []
         if request.kind == VALUES:
             yield from self._add_values(batch, origin, request, Values(*payload))
         else:
             operations, present, *optional = payload
+            operations = self._copy.datastore.marked_for_merge(operations)
             lifetimes = {key: Lifetime(*one) for own in optional for key, one in own.items()}
             written = [key for one in operations for write in one[WRITES] for key in write[KEYS]]
             yield from merge.look_up(written)
             yield from merge.check_deadlines(written, lifetimes, batch.started_us // 1000)
             yield from merge.look_for_expired(present)
-            new = self._ordered(merge, [one for one in operations if not merge.has(one)])
+            new, unordered = self._ordered(merge, [one for one in operations if not merge.shared.has(one)])
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
             merge.begin_request(new, (one for following in later for one in following.payload[MERGE_OPERATIONS]))
+            if self._keeps_losers:
+                # A renewal that is set aside cannot bring back a value that has expired here.
+                wanted += [one[KEYS][0] for one in unordered if one[KIND] == EXPECT or one[KEYS][0] in lifetimes]
+                wanted += yield from self._meet_whole_values(state, new)
+                state.merges_value |= {key: False for key in wanted if key not in state.merges_value}
             for operation in new:
                 if operation is operations[0] and self.flush_in(request):
                     self._add_flush(batch, request, operation)
@@ -163,6 +189,7 @@ class Merges:
                     batch.remote_writes += cost // READ_PER_WRITE
                     yield from self._copy.datastore.pause() if cost > MANY_COMMANDS else ()
                 wanted += keys
+                state.merges_value |= dict.fromkeys(keys, True)
                 head: tuple[int, int, int, bytes | None] = operation[:WRITES]
                 batch.add(self._executor.prepare_writes(writes), *head, source)
             if merge.set_aside:
@@ -170,18 +197,37 @@ class Merges:
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
+    @property
+    def _keeps_losers(self) -> bool:
+        return not (self._copy.datastore.flush_rules or self._env.limits.is_cache or self._copy.datastore.evicts)
+
+    def _meet_whole_values(self, source: Source, operations: Sequence[Operation]) -> Job[list[bytes]]:
+        """Set aside the values that the sender's dumps replace. Return the keys whose writes lose to a whole value in
+        the log."""
+        datastore, merge, losers, replaced = self._copy.datastore, source.merge, list[bytes](), set[bytes]()
+        for _, _, timestamp, _, writes, _ in operations:
+            for write in (part for whole in writes if whole[KEYS] for part in datastore.by_key(whole)):
+                key = write[KEYS][0]
+                if write[KIND] in (OVERWRITE, CREATE, MODIFY, RELOAD) and merge.loses_to_value(write, timestamp):
+                    losers.append(key)
+                elif write[KIND] == OVERWRITE and datastore.is_dump(write) and key not in source.saved:
+                    replaced.update([key] if merge.has_written(key) else ())
+        yield from set_aside_values(self._env, self._copy, sorted(replaced), are_conflicts=True)
+        source.saved |= replaced
+        return losers
+
     def refusal(self, batch: Batch, request: Request, failed: list[bytes]) -> Job[bytes]:
         """Return the reply to a page of values. A value without a timestamp also fails if its key exists."""
         if failed and not any(request.payload[VALUES_TIMESTAMPS].values()):
             failed = yield from self._copy.datastore.missing(failed)
         return pack(keys) if (keys := [*batch.wanted.get(request.number, ()), *failed]) else b""
 
-    def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> list[Operation]:
-        """Set aside the writes of unknown order, and return the operations without them. A cache deletes those items
-        instead."""
+    def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> tuple[list[Operation], list[Write]]:
+        """Set aside the writes of unknown order. Return the operations without them, and those writes. A cache deletes
+        the items instead."""
         datastore, ordered, unordered = self._copy.datastore, list[Operation](), list[Write]()
         if merge.is_complete or datastore.flush_rules:
-            return list(operations)
+            return list(operations), []
         for origin, number, timestamp, reply, writes, source in operations:
             kept: list[Write] = []
             for part in (part for whole in writes for part in datastore.by_key(whole)):
@@ -190,7 +236,7 @@ class Merges:
             ordered.append((origin, number, timestamp, reply, kept, source))
         if unordered:
             set_aside(unordered, self._env)
-        return ordered
+        return ordered, unordered
 
     def _add_values(self, batch: Batch, origin: int, request: Request, values: Values) -> Job[None]:
         datastore, merge, timestamps = self._copy.datastore, self._source_of(request).merge, values.timestamps
@@ -214,12 +260,16 @@ class Merges:
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
         replaced, refused = list[bytes](), list[Write]()
         kept = set() if rules else (yield from self._outliving(merge, values, batch.started_us // 1000))
+        merges_value = self._source_of(request).merges_value
         for key, timestamp in (one for one in timestamps.items() if one[0] not in kept):
             value, own, reply = [write for write in values.writes if write[KEYS][0] == key], None, None
+            if not (merges_value.get(key, True) or key in values.replaced):
+                refused += [] if merge.predates_history(timestamp) else existing(datastore, value)
+                continue
             if key in values.lifetimes and value:
                 own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
                 reply = RENEWED if own and merge.is_complete else None
-            is_conflict = own is None and timestamp and not (rules or self._env.limits.is_cache or datastore.evicts)
+            is_conflict = own is None and timestamp and value and self._keeps_losers
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
@@ -227,7 +277,7 @@ class Merges:
                 own = own or [rules.miss(key)]
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
-            if is_conflict and _drops_writes(merge, values, key, takes=bool(own)):
+            if is_conflict and _drops_writes(merge, values, value[0], datastore, takes=bool(own)):
                 replaced += [key] if own else []
                 refused += [] if own or merge.predates_history(timestamp) else existing(datastore, value)
         if refused:
@@ -291,11 +341,13 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tup
     return source, writes, {write[KEYS][0]: 0 for write in writes}, True
 
 
-def _drops_writes(merge: Merge, values: Values, key: bytes, *, takes: bool) -> bool:
+def _drops_writes(merge: Merge, values: Values, value: Write, datastore: Datastore, *, takes: bool) -> bool:
     """Return whether the value that loses is to be set aside. `takes`: the sender's value wins."""
+    key = value[KEYS][0]
     if not (takes or values.expired_ms):
-        return not merge.has_overwritten(key, values.timestamps[key])
-    return bool(values.expired_ms) or merge.has_written(key, values.replaced.get(key, 0))
+        return not merge.has_overwritten(value, values.timestamps[key])
+    replaced_us = 0 if datastore.is_dump(value) else values.replaced.get(key, 0)
+    return bool(values.expired_ms) or merge.has_written(key, replaced_us)
 
 
 def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:

@@ -225,8 +225,6 @@ class Deadlines:
     """The last earlier deadline that has passed before its replacement."""
     overwritten_us: int = 0
     """By the leader's side."""
-    set_us: int = 0
-    """The same, without commands such as RENAME, which build on the earlier value."""
     created_us: int = 0
     """By the leader's side, with a write that found no key."""
     changed_us: int = 0
@@ -241,7 +239,6 @@ class Deadlines:
         if kind == OVERWRITE:
             self.replaced_us = max(self.replaced_us, timestamp)
             self.overwritten_us = max(self.overwritten_us, 0 if is_merged else timestamp)
-            self.set_us = max(self.set_us, 0 if is_merged or write[KIND] == RELOAD else timestamp)
         is_creation = (deadline_ms == NEW_KEY and not is_merged) or (kind == CREATE and deadline_ms > 0)
         if is_creation and not is_merged:
             self.created_us = timestamp
@@ -292,7 +289,7 @@ def by_side(
     ours, theirs, seen = list[TimedWrite](), list[TimedWrite](), Counter[bytes]()
     for timestamp, logged, is_merged in notes:
         write = remembered(logged)
-        if timestamp >= (theirs_from_us if is_merged else ours_from_us) and write[KIND] not in (EXPECT, REPLAY):
+        if timestamp >= (theirs_from_us if is_merged else ours_from_us) and write[KIND] != REPLAY:
             seen[write[COMMAND]] += not is_merged
             if is_merged or seen[write[COMMAND]] > len(shared.get(write[COMMAND], ())):
                 (theirs if is_merged else ours).append((timestamp, write))

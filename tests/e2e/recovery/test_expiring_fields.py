@@ -1,4 +1,4 @@
-"""Hash fields with deadlines survive a restart of Redis 8, and a full sync between Redis and Valkey."""
+"""Hash fields with deadlines survive a restart of Redis 8, a partition, and a full sync between Redis and Valkey."""
 
 import contextlib
 import functools
@@ -11,7 +11,8 @@ import pytest
 
 from dynomite_mp.datastore import append_only, managed
 from dynomite_mp.protocol.redis.requests import request
-from tests.e2e.log.stage import PATIENT, leader_first, log_stage, stored
+from tests.e2e.log.stage import PATIENT, fault, leader_first, log_stage, stored, wait_role
+from tests.kit import damage
 from tests.kit.load.bare_store import BareStore
 from tests.kit.nodes import Resp, wait_for
 
@@ -109,3 +110,50 @@ def test_each_external_redis_loads_renewed_fields_from_its_own_file(redis_8):
                 for key in RENEWALS
             }
             assert found == {key: row[1:] for key, row in RENEWALS.items()}
+
+
+PARTITIONS = [
+    "alone HINCRBY f 1 | leader HINCRBY f 10, leader HSET paid yes, alone HINCRBY total 1",
+    "alone HINCRBY f 1 | leader HSETNX f 50, alone HINCRBY f 1000",
+    "alone HINCRBY f 1, alone HSET f 5 | leader HINCRBY f 10",
+    "alone HINCRBY f 1, leader HPERSIST FIELDS 1 f | leader HINCRBY total 1",
+    "alone HGETEX PERSIST FIELDS 1 f | alone HINCRBY total 1",
+    "alone HSETEX KEEPTTL FIELDS 1 f 7 | alone HINCRBY total 1",
+]
+"""The writes of one hash before the deadline of its field `f`, and after it."""
+
+
+@pytest.mark.slow
+def test_a_merge_of_expiring_fields_has_the_result_of_one_server(redis_8):
+    def with_redis_8(nodes):
+        for node in nodes:
+            node.environ["PATH"] = str(Path(redis_8).parent)
+
+    def write(phase):
+        for key in PARTITIONS:
+            for side, name, *rest in map(str.split, key.split("|")[phase].split(",")):
+                (alone if side == "alone" else leader).call(name, key, *rest)
+                leader.call(name, f"one server: {key}", *rest)
+
+    def fields(key):
+        return stored(leader, "HMGET", key, "f", "total", "paid")
+
+    levels = {"read_consistency": "DC_ONE", "write_consistency": "DC_ONE"}
+    with log_stage(prepare=with_redis_8, datastore_persistence="aof_everysec", **levels) as stage:
+        (leader, alone, _), deadline_s = leader_first(stage.cluster), int(time.time()) + 10
+        for key in (prefix + key for key in PARTITIONS for prefix in ("", "one server: ")):
+            assert leader.call("HSET", key, "f", 100, "total", 0) == 2
+            leader.call("HEXPIREAT", key, deadline_s, "FIELDS", 1, "f")
+        stage.cluster.wait_equal()
+        with fault(stage, "partition", alone):
+            wait_role(alone, "isolated")
+            write(0)
+            wait_for(lambda: time.time() > deadline_s + 0.1, 30, "the deadline")
+            write(1)
+            for node, member in (leader, "loser"), (alone, "winner"):  # the log has its effect only as a dump
+                assert node.call("VADD", "vectors", "VALUES", 2, 1, 1, member) == 1
+        wait_for(lambda: stored(leader, "VISMEMBER", "vectors", "winner"), 60, "the merge")
+        wait_role(alone, "follower")
+        assert [fields(key) for key in PARTITIONS] == [fields(f"one server: {key}") for key in PARTITIONS]
+        saved = (path for node in stage.cluster.nodes for path in damage.data_dir(node).glob("set-aside-conflicts"))
+        assert any(b"loser" in path.read_bytes() for path in saved)

@@ -1,14 +1,18 @@
 """A hand-over merges a whole value, or sets it aside."""
 
+import itertools
+
 import pytest
 
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, MODIFY
+from dynomite_mp.datastore.redis.merged_fields import marked
+from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, EXPECT, MODIFY, WRITES
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.replication.log.hand_over import HandOver
-from tests.sim.log.runs import ask, differences, settle
-from tests.sim.log.scripts import conflicts_in, partitioned, replica_of, stored
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.runs import ask, differences, partition, settle, started
+from tests.sim.log.scripts import conflicts_in, leader_first, partitioned, replica_of, stored
 from tests.sim.log.store import Store
 
 
@@ -66,31 +70,66 @@ def write_of(step):
     return MODIFY, 0, (b"h",), request(*step.encode().split()), b"", 0
 
 
-@pytest.mark.parametrize(
-    ("ours_ms", "ours", "their_deadline", "expected"),
-    [
-        (1000, ["HSET h other 1"], 5000, ["HINCRBY h f 1", "HDEL h f"]),
-        (1000, ["HINCRBY h f 7", 5000], 5000, []),
-        (1000, ["HSET h f 7"], 5000, ["HINCRBY h f 1"]),
-        (1000, ["HPERSIST h FIELDS 1 f", -1], 5000, ["HINCRBY h f 1"]),
-        (1000, ["HPEXPIREAT h 5000 FIELDS 1 f", 5000], -1, []),
-    ],
-)
-def test_a_merged_increment_does_not_create_an_expired_field(ours_ms, ours, their_deadline, expected):
+def merged_at(now_ms, theirs, ours_ms=0, ours=()):
     rules = KeyConflicts()
     rules.note_fork(True)
     for step in ours:
         rules.note(1000 * ours_ms, write_of(step), False)
-    merged = (rules.merge(2_000_000, write_of(step), 0, 9000) for step in ("HINCRBY h f 1", their_deadline))
+    (operation,) = marked([(1, 1, 2_000_000, None, list(map(write_of, theirs)), AT_ONE)])
+    return [rules.merge(2_000_000, write, 0, now_ms) for write in operation[WRITES]]
+
+
+@pytest.mark.parametrize(
+    ("ours_ms", "ours", "their_deadline", "expected"),
+    [
+        (1000, [], 5000, []),
+        (1000, [], 9500, ["HINCRBY h f 1", "HPEXPIREAT h 9500 NX FIELDS 1 f"]),
+        (1000, [], 99000, ["HINCRBY h f 1"]),
+        (1000, ["HSET h other 1"], 5000, []),
+        (1000, ["HINCRBY h f 7", 5000], 5000, []),
+        (1000, ["HSET h f 7"], 5000, ["HINCRBY h f 1"]),
+        (1000, ["HPERSIST h FIELDS 1 f", -1], 5000, ["HINCRBY h f 1"]),
+        (1000, ["HPEXPIREAT h 5000 FIELDS 1 f", 5000], -1, []),
+        (6000, ["HINCRBY h f 7"], 5000, []),
+        (6000, ["HINCRBY h f 7", "HPEXPIREAT h 99000 FIELDS 1 f", 99000], 5000, []),
+    ],
+)
+def test_a_merged_increment_expires_with_its_field(ours_ms, ours, their_deadline, expected):
+    merged = merged_at(9000, ["HINCRBY h f 1", their_deadline], ours_ms, ours)
     assert [b" ".join(words_in(write[COMMAND])).decode() for own in merged for write in own] == expected
 
 
-def test_a_field_that_was_created_again_needs_the_whole_value():
-    rules = KeyConflicts()
-    rules.note_fork(True)
-    for step in "HINCRBY h f 7", "HPEXPIREAT h 99000 FIELDS 1 f", 99000:
-        rules.note(6_000_000, write_of(step), False)
-    assert rules.merge(2_000_000, write_of(5000), 0, 9000) is None
+@pytest.mark.parametrize("renewal", [["HGETEX h PERSIST FIELDS 1 f"], ["HINCRBY h f 1", "HPERSIST h FIELDS 1 f"]])
+def test_a_renewed_field_needs_the_whole_value(renewal):
+    assert merged_at(9000, [*renewal, -1])[-1] is None
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=str)
+def test_each_losing_value_of_three_sides_is_set_aside(order):
+    world = started()
+    sides, texts = leader_first(world), ["first", "second", "third"]
+    ask(sides[0], "SET", "k", "+", level="DC_QUORUM")
+    heals = [partition(world, [sides[0].member], [sides[1].member]), partition(world, [sides[2].member])]
+    world.run(2)
+    for at, text in zip(order, texts, strict=True):
+        assert ask(sides[at], "APPEND", "k", text) == 1 + len(text)
+    for heal in heals:
+        heal()
+        world.run(3)
+    settle(world)
+    assert [text for text in texts if text.encode() not in stored(sides[0], "k") + conflicts_in(world)] == []
+
+
+def test_the_value_of_a_renewal_that_is_set_aside_is_kept_too():
+    limits = Limits(log_bytes=3000, recent_bytes=500)
+    world, leader, alone, heal = partitioned("RPUSH k precious", "PEXPIRE k 4000", limits=limits)
+    assert [ask(alone, "PERSIST", "k"), ask(leader, "RPUSH", "k", "later")] == [1, 2]
+    for _ in range(20):
+        ask(leader, "SET", "filler", "x" * 500, level="DC_QUORUM")
+        world.run(0.25)
+    heal()
+    settle(world)
+    assert b"precious" in conflicts_in(world)
 
 
 def test_a_value_that_loses_to_a_rename_is_set_aside():

@@ -1,0 +1,59 @@
+"""Tells the merge rules which hash fields of a handed-over entry may have expired at the leader.
+
+The checks of field_deadlines.py are at the end of an entry. But the rules must know a field's deadline before its
+increment, which would create an expired field again. So these marks take the place of the expected replies:
+
+    an increment of a field with a deadline    FIELD_DEADLINE and that deadline
+    the check behind a change of a deadline    NEEDS_VALUE, because the field may have expired by its former deadline
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from dynomite_mp.datastore.redis.field_deadlines import CONCERNED
+from dynomite_mp.datastore.redis.field_rewrites import QUESTION
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DEADLINE,
+    EXPECT,
+    EXPECTED,
+    KEYS,
+    KIND,
+    SOURCE,
+    WRITES,
+    Operation,
+    Write,
+)
+from dynomite_mp.protocol.redis.replies import elements_of
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+FIELD_DEADLINE: Final = b"until "
+NEEDS_VALUE: Final = b"needs the value"
+INCREMENT, DEADLINE_CHANGE = 1, 2  # the groups of CONCERNED
+
+
+def deadlines_in(write: Write) -> dict[bytes, int]:
+    """Return the deadline of each field, if the write is a check of those."""
+    if write[KIND] != EXPECT or not (QUESTION.match(write[COMMAND]) and write[EXPECTED].startswith(b"*")):
+        return {}
+    replies = zip(words_in(write[COMMAND])[4:], elements_of(write[EXPECTED]), strict=False)
+    return {field: int(reply[1:]) for field, reply in replies if reply.startswith(b":")}
+
+
+def marked(operations: Sequence[Operation]) -> Sequence[Operation]:
+    """See Datastore.marked_for_merge."""
+    checks = {write[KEYS]: own for one in operations for write in one[WRITES] if (own := deadlines_in(write))}
+    changed: set[tuple[bytes, ...]] = set()
+
+    def mark(write: Write) -> Write:
+        keys, expected = write[KEYS], write[EXPECTED]
+        found = CONCERNED.match(write[COMMAND]) if keys in checks else None
+        if found and found[DEADLINE_CHANGE]:
+            changed.add(keys)
+        elif found and found[INCREMENT] and (deadline := checks[keys].get(words_in(write[COMMAND])[2], 0)) > 0:
+            expected = FIELD_DEADLINE + b"%d" % deadline
+        elif keys in changed and deadlines_in(write):
+            expected = NEEDS_VALUE
+        return *write[:EXPECTED], expected, write[DEADLINE]
+
+    return [(*one[:WRITES], list(map(mark, one[WRITES])), one[SOURCE]) for one in operations] if checks else operations
