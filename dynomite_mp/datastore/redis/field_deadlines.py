@@ -137,10 +137,10 @@ def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
             hashes[names[0]].may_be_empty = True
         elif found and found.lastindex:
             written, words = hashes[names[0]], words_in(command)
-            written.fields.update(words[2:3] if found[1] else _fields_in(words))
+            written.fields.update(words[2:3] if found[1] else fields_in(words))
             written.may_be_empty |= bool(found[2])  # the new deadline may have passed at a follower
             if found[2] and (logged := _deadline_in(words)):
-                written.deadlines.update(dict.fromkeys(_fields_in(words), logged))
+                written.deadlines.update(dict.fromkeys(fields_in(words), logged))
             if words[0].lower() == b"hincrbyfloat":
                 written.sums.add(words[2])
     return hashes
@@ -153,7 +153,7 @@ def _deadline_in(words: Sequence[bytes]) -> int:
     return next((integer_of(value) or 0 for option, value in pairwise(words[2:]) if option == b"PXAT"), 0)
 
 
-def _fields_in(words: Sequence[bytes]) -> Sequence[bytes]:
+def fields_in(words: Sequence[bytes]) -> Sequence[bytes]:
     at = [word.lower() for word in words].index(b"fields", 2)
     step = 2 if words[0].lower() == b"hsetex" else 1
     return words[at + 2 : at + 2 + step * int(words[at + 1]) : step]

@@ -13,9 +13,10 @@ from dynomite_mp.protocol.log.entries import (
     REPLAY, CHECKPOINT, remembered, reminder_of,
 )
 from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
+from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
-from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE, deadlines_in
+from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_conflicts import (
     NEW_ID, StreamConflicts, have_rising_ids, reads_by_key, with_any_id,
@@ -70,7 +71,7 @@ cdef class KeyConflicts:
     cdef set families
     cdef dict assigned              # field: when, and whether that has left a value
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
-    cdef dict field_deadlines       # field: for each of its values here, the first check and the last deadline
+    cdef object lifetimes           # a FieldLifetimes, once a hand-over has met an expiring field
     cdef dict popped                # how often this side has popped each element from before the partition
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
@@ -78,7 +79,6 @@ cdef class KeyConflicts:
         self.has_partial_ids, self.deadline = has_partial_ids, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
-        self.field_deadlines = {}
 
     def note_emptied(self):
         self.deadline = 0
@@ -91,6 +91,11 @@ cdef class KeyConflicts:
             self.stream = StreamConflicts(self.has_partial_ids, self.has_fork, not self.is_unshared)
         return self.stream
 
+    cdef object field_lifetimes(self):
+        if self.lifetimes is None:
+            self.lifetimes = FieldLifetimes()
+        return self.lifetimes
+
     def note(self, int64_t timestamp, tuple write, bint is_merged):
         if write[KIND] == CANCELLED:
             write = remembered(write)
@@ -99,8 +104,8 @@ cdef class KeyConflicts:
             self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
         if self.stream is not None and (is_merged or kind == REPLAY) and is_about_stream(write):
             self.stream.note(write, kind != REPLAY)
-        if kind == EXPECT and self.has_fork and not is_merged:
-            self.note_field_deadlines(timestamp, write)
+        if kind == EXPECT and self.has_fork and not is_merged and write[EXPECTED].startswith(b"*"):
+            self.field_lifetimes().note_check(timestamp, write)
         if kind in (EXPECT, REPLAY, CANCELLED, CHECKPOINT):
             return
         if is_merged:
@@ -128,15 +133,8 @@ cdef class KeyConflicts:
                 self.popped[element] = self.popped.get(element, 0) - 1
         elif found.meaning.family == "stream":
             self.stream_rules().note(write, False)
-
-    cdef note_field_deadlines(self, int64_t timestamp, tuple check):
-        for field, deadline in deadlines_in(check).items():
-            values = self.field_deadlines.setdefault(field, [(timestamp, 0)])
-            since, before = values[-1]
-            if 0 < before * 1000 <= timestamp:
-                values.append((timestamp, deadline))
-            else:
-                values[-1] = since, deadline
+        elif self.has_fork and found.meaning.family == "hash" and action == "other":
+            self.field_lifetimes().note_change(timestamp, write)
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
@@ -156,7 +154,8 @@ cdef class KeyConflicts:
             if action == "add" or write[KIND] == CREATE:
                 insert_timed(self.added.setdefault(field, []), timestamp, write)
             else:
-                self.field_deadlines.pop(field, None)
+                if self.lifetimes is not None:
+                    self.lifetimes.note_assignment(field, timestamp)
                 self.assigned[field] = timestamp, found.name not in REMOVALS
                 self.added[field] = later_than(self.added.get(field, []), timestamp)
 
@@ -172,14 +171,16 @@ cdef class KeyConflicts:
     cdef outdate_field(self, bytes field, int64_t timestamp, Parsed found):
         assigned = self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]
         if timestamp >= assigned:
-            self.field_deadlines.pop(field, None)
+            if self.lifetimes is not None:
+                self.lifetimes.note_assignment(field, timestamp)
             self.assigned[field] = assigned, found.name not in REMOVALS
             self.added[field] = later_than(self.added.get(field, []), timestamp)
 
     cdef forget_until(self, int64_t timestamp, tuple overwrite):
         """An overwrite that arrived late has had the later writes replayed on top of it, so those still count."""
         self.is_set = words_in(overwrite[COMMAND])[0].lower() not in REMOVALS
-        self.field_deadlines.clear()
+        if self.lifetimes is not None:
+            self.lifetimes.note_overwrite(timestamp)
         many = UNFOLDED_MOST if len(self.families) == 1 else REPEATED_MOST
         if len(self.writes) > many and self.writes[-many][TIMED_WHEN] > timestamp and not (self.assigned or self.added):
             del self.writes[:bisect_right(self.writes, timestamp, key=FIRST)]       # too many to parse again
@@ -225,33 +226,25 @@ cdef class KeyConflicts:
             return [reminder_of(write, self.deadline)]  # it belongs to the value that has expired
         if found.meaning.family == "hash" and found.meaning.action == "add":
             return self.field_incremented(timestamp, write, found, now_ms)
-        return self.modified(timestamp, write, found)
+        return self.modified(timestamp, write, found, now_ms)
 
     cdef list field_incremented(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         """An increment expires with its field. It must not create that field again, or add to a new one."""
-        cdef int64_t deadline = self.deadline_of_field(found.fields[0], timestamp, write[EXPECTED])
+        cdef int64_t deadline = 0
+        field, mark = found.fields[0], write[EXPECTED]
+        is_replaced = max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]) != NEVER
+        if mark.startswith(FIELD_DEADLINE) and not is_replaced:
+            deadline = int(mark[len(FIELD_DEADLINE):])
+        if self.lifetimes is not None:
+            deadline = self.lifetimes.deadline_at(field, timestamp, deadline)
         if 0 < deadline <= now_ms:
             return []
-        merged = self.modified(timestamp, write, found)
-        if merged and 0 < deadline < now_ms + EXPIRY_MARGIN_MS:     # it may pass before the transaction
-            command = request(b"HPEXPIREAT", found.head[1], deadline, b"NX", b"FIELDS", 1, found.fields[0])
-            merged.append((REPLAY, write[DATABASE], write[KEYS], command, b"", 0))
+        merged = self.modified(timestamp, write, found, now_ms)
+        if merged and deadline < now_ms + EXPIRY_MARGIN_MS:     # it may pass before the transaction
+            merged += field_expiry(write, found, field, deadline)
         return merged
 
-    cdef int64_t deadline_of_field(self, bytes field, int64_t timestamp, bytes mark) except -1:
-        """Return the deadline of the value that the field had at that time, or 0. `mark`: see merged_fields.py."""
-        cdef int64_t theirs = int(mark[len(FIELD_DEADLINE):]) if mark.startswith(FIELD_DEADLINE) else 0
-        if max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]) != NEVER:
-            theirs = 0
-        for since, own in self.field_deadlines.get(field, ()):
-            if 0 < theirs * 1000 <= since:
-                break
-            if not 0 < own * 1000 <= timestamp:
-                return max(own, 0)
-            theirs = 0      # this side's deadline has ended that value before
-        return theirs
-
-    cdef list modified(self, int64_t timestamp, tuple write, Parsed found):
+    cdef list modified(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         kind, (family, action, _, _) = write[KIND], found.meaning
         if self.families and (len(self.families) > (family in self.families) or action in ("other", "none")):
             return None
@@ -262,9 +255,9 @@ cdef class KeyConflicts:
         if action == "pop":
             return self.removed(write, found)
         if kind == CREATE:
-            return self.field_created(timestamp, write, found)
+            return self.field_created(timestamp, write, found, now_ms)
         if action in ("assign", "add"):
-            return self.fields_changed(timestamp, write, found)
+            return self.fields_changed(timestamp, write, found, now_ms)
         return [write]
 
     cdef list expiry_changed(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
@@ -321,17 +314,29 @@ cdef class KeyConflicts:
         removal = REPLAY, database, keys, request(b"UNLINK", split_name(keys[0])[1]), b"", 0
         return None if again is None else [removal, *kept, *again]
 
-    cdef list field_created(self, int64_t timestamp, tuple write, Parsed found):
-        """Of an HSETNX, by the same rule."""
+    cdef list field_created(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
+        """Of an HSETNX, by the same rule. But the increments here may build on a value that the sender is missing,
+        because it has expired only there or has come with a whole value."""
         (field,) = found.fields
         (assigned, is_set), added = self.assigned.get(field, UNASSIGNED), self.added.get(field, [])
-        if assigned > timestamp:
+        cdef bint may_have_value = self.has_fork and self.is_set
+        cdef int64_t deadline = 0
+        if self.lifetimes is not None:
+            deadline = self.lifetimes.deadline_at(field, timestamp)
+            if expired_us := self.lifetimes.last_expiry_us(field, now_ms):
+                added, is_set = later_than(added, expired_us), is_set and assigned > expired_us
+            may_have_value = not expired_us and (may_have_value or self.lifetimes.has_had_deadline(field))
+        if assigned > timestamp or 0 < deadline <= now_ms:
             return []
         kept = [reminder_of(write), as_conditional(write)] if self.last != NEVER else [as_conditional(write)]
         if is_set or not added or any(one[KIND] == CREATE and when <= timestamp for when, one in added):
             return kept
+        if may_have_value and field not in self.assigned and not has_created_field(added[0][TIMED_WRITE]):
+            return kept
+        if len(added) > REPEATED_MOST:
+            return None
         removal = REPLAY, write[DATABASE], write[KEYS], request(b"HDEL", found.head[1], field), b"", 0
-        return None if len(added) > REPEATED_MOST else [removal, *kept, *(replayed(added) or ())]
+        return [removal, *kept, *(replayed(added) or ()), *field_expiry(write, found, field, deadline)]
 
     cdef list removed(self, tuple write, Parsed found):
         _, database, keys, _, _, _ = write
@@ -346,17 +351,24 @@ cdef class KeyConflicts:
                 writes.append((MODIFY, database, keys, request(b"LREM", found.head[1], count, element), b"", 0))
         return writes
 
-    cdef list fields_changed(self, int64_t timestamp, tuple write, Parsed found):
+    cdef list fields_changed(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         cdef list kept = [], again = []
+        cdef int64_t deadline
         for at, field in enumerate(found.fields):
             if self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN] > timestamp:
                 continue
+            deadline = 0
+            if found.meaning.action == "assign" and self.lifetimes is not None:
+                self.lifetimes.note_assignment(field, timestamp)
+                deadline = self.lifetimes.deadline_at(field, timestamp)
+                if 0 < deadline <= now_ms:
+                    continue
             kept += found.groups[at]
-            if found.meaning.action == "assign":
-                self.field_deadlines.pop(field, None)
             if found.meaning.action == "assign" and field in self.added:
                 self.outdate_field(field, timestamp, found)
                 again += (self.added[field] and replayed(self.added[field])) or ()
+            if deadline and (found.name not in REMOVALS or self.added.get(field)):
+                again += field_expiry(write, found, field, deadline)
         if not kept:
             return []
         merged = MODIFY, write[DATABASE], write[KEYS], request_of(found.head + kept), b"", write[DEADLINE]
@@ -396,6 +408,19 @@ def with_deadline(tuple write, deadline_ms):
     elif kind != EXPECT:
         command = request(b"PEXPIREAT", key, deadline_ms) if deadline_ms else request(b"PERSIST", key)
     return kind, database, keys, command, expected, deadline_ms
+
+
+cdef list field_expiry(tuple write, Parsed found, bytes field, int64_t deadline):
+    """Return the write that gives a field its deadline back, if it had one."""
+    if not deadline:
+        return []
+    command = request(b"HPEXPIREAT", found.head[1], deadline, b"NX", b"FIELDS", 1, field)
+    return [(REPLAY, write[DATABASE], write[KEYS], command, b"", 0)]
+
+
+cdef bint has_created_field(tuple write) except -1:
+    """Whether an HSETNX or an increment is known to have built on no value."""
+    return write[KIND] == CREATE or write[EXPECTED] == b":%b\r\n" % words_in(write[COMMAND])[3]
 
 
 cdef bint is_about_stream(tuple write) except -1:

@@ -117,6 +117,8 @@ PARTITIONS = [
     "alone HINCRBY f 1 | leader HSETNX f 50, alone HINCRBY f 1000",
     "alone HINCRBY f 1, alone HSET f 5 | leader HINCRBY f 10",
     "alone HINCRBY f 1, leader HPERSIST FIELDS 1 f | leader HINCRBY total 1",
+    "leader HPERSIST FIELDS 1 f, leader HINCRBY f 5 | alone HSETNX f 0",
+    "alone HSET f 7, leader HEXPIRE 999 NX FIELDS 1 f | leader HINCRBY total 1",
     "alone HGETEX PERSIST FIELDS 1 f | alone HINCRBY total 1",
     "alone HSETEX KEEPTTL FIELDS 1 f 7 | alone HINCRBY total 1",
 ]

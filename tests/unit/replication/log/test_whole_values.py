@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts
 from dynomite_mp.datastore.redis.merged_fields import marked
-from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, EXPECT, MODIFY, WRITES
+from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, CREATE, EXPECT, MODIFY, WRITES
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 from dynomite_mp.replication.log.hand_over import HandOver
@@ -67,7 +67,10 @@ def write_of(step):
     """A number is the deadline that a check has found for the field."""
     if isinstance(step, int):
         return EXPECT, 0, (b"h",), request(b"HPEXPIRETIME", b"h", b"FIELDS", 1, b"f"), b"*1\r\n:%d\r\n" % step, 0
-    return MODIFY, 0, (b"h",), request(*step.encode().split()), b"", 0
+    command, _, reply = step.encode().partition(b" -> ")
+    reply = b"*1\r\n" * (b"FIELDS" in command) + b":%b\r\n" % (reply or b"1")
+    kind = CREATE if command.startswith(b"HSETNX") else MODIFY
+    return kind, 0, (b"h",), request(*command.replace(b"HSETNX", b"HSET").split()), reply, 0
 
 
 def merged_at(now_ms, theirs, ours_ms=0, ours=()):
@@ -97,6 +100,26 @@ def merged_at(now_ms, theirs, ours_ms=0, ours=()):
 def test_a_merged_increment_expires_with_its_field(ours_ms, ours, their_deadline, expected):
     merged = merged_at(9000, ["HINCRBY h f 1", their_deadline], ours_ms, ours)
     assert [b" ".join(words_in(write[COMMAND])).decode() for own in merged for write in own] == expected
+
+
+EXPIRES, RESTORED = ["HPEXPIREAT h 99000 FIELDS 1 f", 99000], "HPEXPIREAT h 99000 NX FIELDS 1 f"
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "expected"),
+    [
+        (["HPERSIST h FIELDS 1 f", -1, "HINCRBY h f 5 -> 105", -1], "HSETNX h f 7", ["HSETNX h f 7"]),
+        (["HINCRBYFLOAT h f 5", 99000], "HSETNX h f 7", ["HSETNX h f 7"]),
+        (["HINCRBY h f 5 -> 5", *EXPIRES], "HSETNX h f 7", ["HDEL h f", "HSETNX h f 7", "HINCRBY h f 5", RESTORED]),
+        (["HPEXPIREAT h 99000 NX FIELDS 1 f -> 0", 5000], "HSET h f 7", ["HSET h f 7"]),
+        (EXPIRES, "HSET h f 7", ["HSET h f 7", RESTORED]),
+        (["HPEXPIREAT h 5000 FIELDS 1 f", 5000], "HSET h f 7 g 8", ["HSET h g 8"]),
+        (["HINCRBY h f 5", 5000], "HSET h f 7", ["HSET h f 7", "HINCRBY h f 5"]),
+    ],
+)
+def test_an_earlier_assignment_keeps_the_value_and_deadline_of_later_writes(ours, theirs, expected):
+    (merged,) = merged_at(9000, [theirs], 3000, ours)
+    assert [b" ".join(words_in(write[COMMAND])).decode() for write in merged if write[COMMAND]] == expected
 
 
 @pytest.mark.parametrize("renewal", [["HGETEX h PERSIST FIELDS 1 f"], ["HINCRBY h f 1", "HPERSIST h FIELDS 1 f"]])
