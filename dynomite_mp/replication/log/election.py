@@ -210,3 +210,13 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = -max(status.handicap, Handicap.LITTLE_ROOM), not status.may_have_evicted, -status.handicap
     return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)
+
+
+def isolated_leader(shard: Shard, statuses: Mapping[str, Status], *, is_cache: bool) -> str:
+    """Return the replica that should serve DC_ONE while nobody can be elected, if there is one."""
+    # Keys without a position may be served by nodes that do not run the log, or belong to another cluster.
+    usable = [one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN]
+    if any(status.is_open and status.position > START for status in statuses.values()):
+        usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
+    usable = [one for one in usable if is_cache or not is_detached(statuses[one])]
+    return max(usable, key=lambda one: preference(shard, one, statuses[one]), default="")

@@ -42,6 +42,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
 from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
+from dynomite_mp.replication.log.rebase import entry_of_prior_keys
 from dynomite_mp.replication.log.renewals import RENEWED, TRANSACTION_MS, Deadlines, Lifetime, by_side, renewed
 from dynomite_mp.replication.log.scans import Scan
 from dynomite_mp.replication.log.shared_requests import SharedRequests
@@ -66,6 +67,8 @@ class Merge:
         self._copy = copy
         self._scratch, self._most_bytes, self._loaded_bytes = scratch, most_bytes, 0
         self._concurrent_us = 0 if since else first_us
+        self._began_empty = not since
+        since = max(since, entry_of_prior_keys(copy.log))  # they are older than all writes
         self._source = source
         self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
         self.scan = Scan(since, since)
@@ -151,7 +154,7 @@ class Merge:
                         self._flushed_us = max(self._flushed_us, timestamp)
                 for key in write[KEYS] if write[KIND] < SENT_VALUE else ():
                     is_merged = source == self._source
-                    if is_merged and not self._since:
+                    if is_merged and self._began_empty:
                         self._merged.add(key)
                     needs_value = write[KIND] == MODIFY and not (is_merged or key in absent)
                     expires = not is_merged and max(write[DEADLINE], entry.present.get(key, 0)) > 0
@@ -180,7 +183,7 @@ class Merge:
 
     def look_up(self, keys: Iterable[bytes]) -> Job[None]:
         """Take note of the keys that the leader has, before the other side's writes of them are merged."""
-        if not self._since and (new := [key for key in dict.fromkeys(keys) if key not in self._was_here]):
+        if self._began_empty and (new := [key for key in dict.fromkeys(keys) if key not in self._was_here]):
             missing = set((yield from self._copy.datastore.missing(new)))
             self._was_here |= {key: key not in missing and key not in self._merged for key in new}
 
@@ -280,7 +283,7 @@ class Merge:
 
     def _new_conflicts(self, key: bytes) -> Conflicts:
         conflicts = self._copy.datastore.conflicts()
-        conflicts.note_fork(bool(self._since) or not self._was_here.get(key, key not in self._merged))
+        conflicts.note_fork(not (self._began_empty and self._was_here.get(key, key not in self._merged)))
         return conflicts
 
     def _rules_for(self, write: Write, present: dict[bytes, int]) -> Conflicts:
@@ -457,7 +460,7 @@ class Merge:
         history = self._history_of(key) or KeyHistory(self._copy.datastore.conflicts(), False)
         ours_us = max(history.replaced_us, self._dropped_row(key).replaced_after(self._since), self._flushed_us)
         is_replaced = ours_us > theirs_us if takes else theirs_us > max(ours_us, history.merged_replaced_us)
-        return is_replaced and bool(self._since) and not self._outlives_flush(key)
+        return is_replaced and not (self._began_empty or self._outlives_flush(key))
 
     def _is_outdated(self, write: Write, timestamp: int, *, is_entry: bool = False) -> bool:
         """Return whether the leader's side may have written the key later, in an entry that its log does not have. A

@@ -13,9 +13,10 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS
-from dynomite_mp.protocol.log.messages import Contents, Remains, isolated_term
+from dynomite_mp.protocol.log.messages import Contents, Remains, Role, isolated_term, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
+from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -75,6 +76,12 @@ def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     copy.contents = Contents.EXACT
     yield from copy.save()
     return True
+
+
+def entry_of_prior_keys(entries: EntryLog) -> int:
+    """Return the entry that stands for the keys of the log's founder, if the log knows all later writes. Else 0."""
+    seq = FIRST_BEHIND_KEYS - 1
+    return seq if role_of(entries.term_at(seq)) is Role.ISOLATED_LEADER and entries.acknowledged_after == seq else 0
 
 
 def adopt(copy: LocalCopy, terms: Sequence[tuple[int, int]]) -> Job[None]:

@@ -52,8 +52,8 @@ from dynomite_mp.replication.log.election import (
     has_only_whole_log,
     has_wrong_writes,
     highest_commit,
-    is_detached,
     is_new,
+    isolated_leader,
     may_join,
     may_repeat_epoch,
     preference,
@@ -731,6 +731,9 @@ class Replica(Jobs):
             rivals = (one for one, own in statuses.items() if own.role is Role.ISOLATED_LEADER or own.leader)
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
                 return False
+            chosen = isolated_leader(self.shard, statuses, is_cache=self._env.limits.is_cache)
+            if chosen and statuses[chosen].unmerged:  # clients must find the writes that it has answered
+                return False
         is_doubtful = role.is_elected and self.copy.expired_ms
         suppliers = self.source.suppliers = self._suppliers(statuses) if is_doubtful else None
         if suppliers and suppliers.members and not suppliers.are_whole and self._has_right_rival(statuses):
@@ -834,18 +837,11 @@ class Replica(Jobs):
             return
         # A replica that is still starting hears nobody, so that time is not the silence of the others.
         if is_alone or now_ms > max(self._leaderless_ms, self._can_lead_ms) + limits.silence_ms:
-            # Keys without a position may be served by nodes that do not run the log, or belong to another cluster.
-            usable = [
-                one for one, status in statuses.items() if status.can_lead and status.contents != Contents.UNKNOWN
-            ]
             has_old_keys = any(status.contents == Contents.UNKNOWN for status in statuses.values())
             # A connected replica may have keys. It sends no status until gossip has given this node its place.
             if (has_old_keys or any(peer.is_linked for peer in absent)) and all(map(is_new, statuses.values())):
                 return  # an empty replica would serve as if those keys did not exist
-            if any(status.is_open and status.position > START for status in statuses.values()):
-                usable = [one for one in usable if statuses[one].position > START or statuses[one].remains]
-            usable = [one for one in usable if limits.is_cache or not is_detached(statuses[one])]
-            if usable and max(usable, key=lambda one: self._rank(one, statuses)) == me:
+            if isolated_leader(self.shard, statuses, is_cache=limits.is_cache) == me:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 term = isolated_term(self._host.nonce())
                 self.copy.log.drop_detached()
