@@ -157,8 +157,7 @@ class LocalSteps:
         """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
         may have acknowledged writes since the switch that are to be saved. Raise OSError."""
         is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
-        if len(after.layout.shards) > 1:  # only then are its writes merged
-            is_of_cluster |= any(next_logs.has_only_later_writes(one, after.switched_us) for one in self._replicas)
+        is_of_cluster |= any(next_logs.has_only_later_writes(one, after.switched_us) for one in self._replicas)
         if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
             return False
         disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]

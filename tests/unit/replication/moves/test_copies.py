@@ -9,6 +9,7 @@ from dynomite_mp.replication.moves.transfer import Transfer
 from tests.sim.log import runs
 from tests.sim.log.move_disasters import MovingDisaster
 from tests.sim.log.moves import MovingWorld, described
+from tests.sim.log.store import Store
 
 KEYS, LARGE_BYTES = 100, 2_000_000
 SMALL = Limits(recent_bytes=500, part_bytes=1024)
@@ -154,3 +155,27 @@ def test_a_node_that_loses_its_data_dir_at_the_switch_deletes_the_keys_that_it_h
     assert world.run(60, world.is_settled), described(world)
     assert world.misplaced() == []
     assert [len(keys) for keys in world.contents(None).values()] == [KEYS] * 3
+
+
+@pytest.mark.parametrize("are_own", [True, False], ids=["its own keys", "moved keys"])
+def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_the_map(are_own):
+    world = filled()
+    machine = world.members[1]
+    world.change(add=[("dc1", "r1")], rate=0)
+    assert world.run(60, world.is_settled)
+    owns = machine.host.keys_in(world.map.layout.ranges_of(machine.stored.id))
+    key = next(key for key in map("new{}".format, range(99)) if owns(key.encode()) == are_own)
+    machine.kill()
+    machine.disks, machine.stored, machine.store = {}, Stored(), Store()
+    heal = runs.partition(world, [machine.name], [one.name for one in world.members if one is not machine])
+    machine.start()
+    world.run(0.1)
+    for member in machine.node.peers.all:
+        machine.node.on_link(member, False)
+    world.run(2)
+    assert runs.ask(machine, "RPUSH", key, "precious") == 1
+    heal()
+    world.run(3)
+    assert world.run(60, world.is_settled), described(world)
+    assert any(name[0] == "set aside" and b"precious" in name[1] for name in world.counts)
+    assert world.misplaced() == []
