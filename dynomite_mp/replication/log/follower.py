@@ -346,11 +346,11 @@ class Follower:
         entries = [sliced_entry(one, Entry) for one in packed]
         if self._joined.has_lost_writes and copy.has_position:
             yield from set_aside_recreated(self._env, copy, entries)
+        if self._hand_over is not None:
+            yield from self._hand_over.before_applying([entry_of(one) for one in packed])
         yield from copy.apply(entries, packed, not copier.is_idle and copier.goal is Goal.SYNC and copier.is_scanning)
         if (copy.ballot.has_prior_keys or (not copier.is_idle and copier.is_scanning)) and copy.has_position:
             self._doubt_results(entries)
-        if self._hand_over is not None:
-            self._hand_over.note_applied([entry_of(one) for one in packed])
         self._note_applied(entries)
 
     def _within_term(self, most: int) -> int:

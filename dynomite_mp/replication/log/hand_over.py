@@ -67,7 +67,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Values, additions
 from dynomite_mp.replication.log.renewals import SentLifetimes
-from dynomite_mp.replication.log.saved_values import deleted_by, existing
+from dynomite_mp.replication.log.saved_values import deleted_by, existing, set_aside_prior
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
@@ -218,11 +218,11 @@ class HandOver:
     def _has_doubtful(self) -> bool:
         return self._doubtful_cursor is not None or bool(self._doubtful)
 
-    def note_applied(self, entries: Sequence[Entry]) -> None:
+    def before_applying(self, entries: Sequence[Entry]) -> Job[None]:
         """Keep the keys back that the leader has had. Otherwise the rest of a list that is longer here would return
         when the leader's is empty."""
-        for entry in entries:
-            self._at_leader_too.update(entry.present)
+        yield from set_aside_prior(self._env, self._copy, entries, self._at_leader_too)
+        self._at_leader_too.update(*(entry.present for entry in entries))
 
     def on_replies(self, message: Replies) -> None:
         for stream in (self._entries, self._values):

@@ -1,9 +1,9 @@
 """Sets a replica's own values aside before they are replaced by ones that may not be newer."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import DEADLINE, Write
+from dynomite_mp.protocol.log.entries import DEADLINE, TIMESTAMP, Entry, Write
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.late_writes import set_aside
@@ -41,3 +41,15 @@ def set_aside_unexpired(env: Environment, copy: LocalCopy, values: Sequence[Writ
     if not (env.limits.is_cache or datastore.evicts) and (keys := deleted_by(datastore, values)):
         keys, after_ms = (yield from datastore.expiring(keys, LATEST_MS)), env.wall_ms() + 2 * env.limits.skew_ms
         yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
+
+
+def set_aside_prior(env: Environment, copy: LocalCopy, entries: Sequence[Entry], shared: Container[bytes]) -> Job[None]:
+    """Keep the keys from before the log that these entries delete, because the leader has not got them yet. `shared`
+    are keys that it has had. After a switch from fan-out, clients have not seen the keys that the primary lacks."""
+    if not (env.limits.is_cache or env.limits.has_prior_keys or copy.datastore.evicts):
+        seen, keys = set[bytes](), list[bytes]()
+        for entry in entries:
+            if any(one[TIMESTAMP] for one in entry.operations):  # else it adds prior keys
+                keys += [key for key in entry.absent if key not in seen and key not in shared]
+            seen.update(entry.keys)
+        yield from set_aside_values(env, copy, keys, are_conflicts=True)
