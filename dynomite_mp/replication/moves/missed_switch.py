@@ -6,7 +6,8 @@
 Its own full sync deletes those writes, and the log of that datacenter brings them back.
 
 With one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can look later,
-and a merge would repeat it. So the values of the written keys are set aside for an operator instead.
+and a merge would repeat it. So the values of the written keys are set aside for an operator instead. Those of
+an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
 
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
@@ -25,6 +26,7 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
     CHECKPOINT,
+    COMMAND,
     EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
@@ -108,6 +110,8 @@ class OldWrites:
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
+        self._has_position = False
+        self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Shard] | None = None  # those that have yet to get the file
         self._next = 0  # of its records
@@ -115,7 +119,7 @@ class OldWrites:
     # ---- collecting
 
     def collect(self) -> Job[None]:
-        has_position = yield from self._open()
+        has_position = self._has_position = yield from self._open()
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
@@ -134,7 +138,7 @@ class OldWrites:
                     for number, _, _, _, writes, _, timestamp in requests:
                         blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
                         if self._merges:
-                            self._add(_origin_of(origin), number, [blind], {})
+                            self._add(_origin_of(origin), number, [blind], {}, self._map.switched_us)
                         else:
                             self._add_unexecuted(blind)
                 yield from self._store.pause()
@@ -142,7 +146,7 @@ class OldWrites:
     def _add_unexecuted(self, blind: Operation) -> None:
         """Keep the overwrites of an outbox that are later than the switch and than their keys' values."""
         origin, number, timestamp, reply, writes, source = blind
-        if later := [one for one in writes if timestamp > self._whole.get(one[KEYS][0], self._map.switched_us)]:
+        if later := [one for one in writes if timestamp > self._whole.get(one[KEYS][0], self._outbox_after_us)]:
             self._file.append([pack((origin, number, [(origin, number, timestamp, reply, later, source)], {}))])
 
     def _open(self) -> Job[bool]:
@@ -155,6 +159,9 @@ class OldWrites:
 
     def _collect_log(self, name: str) -> Job[None]:
         entries, switched_us = EntryLog(self._host.disk(name)), self._map.switched_us
+        _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
+        if last_elected < entries.last:
+            self._outbox_after_us = 0
         start: bytes | None = b""
         while start is not None:  # the keys of the entries that the log had no room for
             rows = entries.changes.page(start, ROWS_AT_ONCE)
@@ -162,14 +169,17 @@ class OldWrites:
             for key, row in rows.items():
                 if key == ALL_KEYS:
                     self._add_flush(row.timestamp)
-                elif row.timestamp > switched_us and not key.startswith(RESERVED):
+                elif key.startswith(RESERVED):
+                    continue
+                elif row.timestamp > switched_us or last_elected < row.seq <= entries.last:
                     self._whole[key] = row.timestamp
             yield from self._store.pause()
         for page in entries.pages(0):
             for entry in (one for one in page if one.clock > switched_us or not self._merges):
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
                 origin = _origin_of(self._datacenter, name, min(entry.term, 0))
-                self._add(origin, entry.clock, entry.operations, entry.present)
+                after_us = 0 if entry.seq > last_elected else switched_us
+                self._add(origin, entry.clock, entry.operations, entry.present, after_us)
             yield from self._store.pause()
 
     def _add_flush(self, timestamp: int) -> None:
@@ -185,10 +195,12 @@ class OldWrites:
         rules = self._store.flush_rules
         return rules is None or timestamp >= self._flushed_us or rules.outlives_flush(key)
 
-    def _add(self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int]) -> None:
+    def _add(
+        self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int], after_us: int
+    ) -> None:
         found = []
         for own, request, timestamp, reply, writes, source in operations:
-            if timestamp <= self._map.switched_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
+            if timestamp <= after_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
                 continue
             if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
                 self._add_flush(timestamp)
@@ -198,7 +210,10 @@ class OldWrites:
             for kind, _, (key, *_), *_ in parts:
                 if kind == RELOAD or key in self._whole or not (self._merges or kind == EXPECT):
                     self._whole[key] = max(timestamp, self._whole.get(key, 0))
-            if parts := [one for one in parts if self._merges and one[KEYS][0] not in self._whole]:
+            parts = [one for one in parts if self._merges and one[KEYS][0] not in self._whole]
+            if not (self._merges or self._has_position):
+                parts = [one for one in writes if one[KEYS] and one[COMMAND] and one[KIND] != EXPECT]
+            if parts:
                 found.append((own, request, timestamp, reply, parts, source))
         if found:
             self._file.append([pack((origin, number, found, present))])
@@ -226,7 +241,7 @@ class OldWrites:
         return not self._shards
 
     def _set_aside_page(self) -> bool:
-        """Return whether none is left. These writes are overwrites, so a restart may set them aside again."""
+        """Return whether none is left. A restart sets them aside again."""
         self._next = max(self._next, self._file.first)
         if self._next <= self._file.last and (node := self._host.log) is not None:
             records = self._file.read(self._next, READ_BYTES)

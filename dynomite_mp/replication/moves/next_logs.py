@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, TIMESTAMP, entry_of
+from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, START, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.protocol.log.moves import Holding
 from dynomite_mp.replication.datacenters.homes import moves_in
@@ -152,10 +152,11 @@ def has_only_later_writes(replica: Replica, switched_us: int) -> bool:
     """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
     while it reaches no peer."""
     copy, first = replica.copy, next(map(entry_of, replica.copy.log.read(replica.copy.log.first, 0)), None)
+    if first is not None and not first.clock:  # with one datacenter, only an isolated leader writes alone
+        return copy.log.position_at(copy.log.last) == START and copy.contents is not Contents.UNKNOWN
     if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:
         return False
-    first_us = first.clock or max((one[TIMESTAMP] for one in first.operations), default=0)  # with one datacenter
-    began_us = min(first_us, copy.ballot.log_id or first_us)
+    began_us = min(first.clock, copy.ballot.log_id or first.clock)
     return began_us > switched_us > 0 and any(0 < origin < RESET for origin in copy.origins)
 
 

@@ -157,16 +157,17 @@ def test_a_node_that_loses_its_data_dir_at_the_switch_deletes_the_keys_that_it_h
     assert [len(keys) for keys in world.contents(None).values()] == [KEYS] * 3
 
 
-@pytest.mark.parametrize("are_own", [True, False], ids=["its own keys", "moved keys"])
-def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_the_map(are_own):
+@pytest.mark.parametrize("case", ["own key", "moved key", "clock behind", "lost datastore"])
+def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_the_map(case):
     world = filled()
     machine = world.members[1]
     world.change(add=[("dc1", "r1")], rate=0)
     assert world.run(60, world.is_settled)
     owns = machine.host.keys_in(world.map.layout.ranges_of(machine.stored.id))
-    key = next(key for key in map("new{}".format, range(99)) if owns(key.encode()) == are_own)
+    key = next(key for key in map("new{}".format, range(99)) if owns(key.encode()) != (case == "moved key"))
     machine.kill()
     machine.disks, machine.stored, machine.store = {}, Stored(), Store()
+    machine.clock_offset_us = -600_000_000 * (case == "clock behind")
     heal = runs.partition(world, [machine.name], [one.name for one in world.members if one is not machine])
     machine.start()
     world.run(0.1)
@@ -174,6 +175,11 @@ def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_th
         machine.node.on_link(member, False)
     world.run(2)
     assert runs.ask(machine, "RPUSH", key, "precious") == 1
+    machine.clock_offset_us = 0
+    if case == "lost datastore":
+        machine.kill()
+        machine.store = Store()
+        machine.start()
     heal()
     world.run(3)
     assert world.run(60, world.is_settled), described(world)
