@@ -316,7 +316,9 @@ class Coordinator:
         if status.term != self._term or status.log_id != log_id:
             self.outbox.note_leader(status)
         self._term = status.term
-        stream.set_leader(leader, status.term)
+        if (leader, status.term) != (stream.leader, stream.term):
+            stream.set_leader(leader, status.term)
+            self.outbox.compare_clocks()
         self._set_in_sync(status.in_sync)
         if status.role is Role.ISOLATED_LEADER:  # it must not execute these
             for pending in [one for one in stream.sent.values() if one.level != AT_ANY]:

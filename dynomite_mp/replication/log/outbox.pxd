@@ -14,7 +14,7 @@ cdef class Outbox:
     cdef Environment _env
     cdef Stream _stream
     cdef Outboxes _outboxes
-    cdef object _host, _shard, _records, _unconfirmed, _epoch
+    cdef object _host, _shard, _records, _unconfirmed, _epoch, _boot
     cdef public list earlier
     cdef public Pending run
     cdef list _logged

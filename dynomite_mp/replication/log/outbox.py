@@ -7,6 +7,7 @@ A process that starts sends what its predecessors have left in the file, before 
 Invariants:
 - an overwrite is in the file and on its way to the leader before its client gets the reply;
 - its timestamp and the uncertainty bound the leader's clock at that reply; see overwrites.Acknowledgement;
+- if the leader's clock was set back since, the uncertainty reaches back to that reply by the present clock;
 - its `since` counts in the log of the leader that gets it. An isolated leader, or one of an unclean election, may have
   given the sequence numbers that the coordinator had seen to later writes. A new log uses the epochs again too;
 - it sets a deadline only while all reachable clocks agree, because a leader with another clock may execute the write.
@@ -25,7 +26,7 @@ from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.replication.log.entry_log import shared_through
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outboxes import Outboxes
-from dynomite_mp.replication.log.overwrites import packed_uncertainty
+from dynomite_mp.replication.log.overwrites import SET_BACK_US, packed_uncertainty
 from dynomite_mp.replication.log.ports import Records
 from dynomite_mp.replication.log.stream import Pending, Stream
 
@@ -56,6 +57,7 @@ class Outbox:
         self._unconfirmed: deque[Pending] = deque()  # oldest first
         self._size_bytes = self._writes = 0
         self._epoch = 0, 0  # with the id of its log before it
+        self._boot = hash(env.limits.machine_boot)  # it fits into 64 bits
         self._trimmed_ms = 0.0
         outboxes.shards.append(self)
 
@@ -80,8 +82,19 @@ class Outbox:
         self._epoch = status.log_id, max(status.term, status.commit[EPOCH])
         for run in self.runs():
             if run.seen is not None:
-                log_id, epoch, seq = run.seen
+                log_id, epoch, seq = run.seen[-3:]
                 run.since = shared_through(status.terms, (epoch, seq)) if log_id == status.log_id else 0
+
+    def compare_clocks(self) -> None:
+        """Call this before the overwrites are sent again. The monotonic clock tells their age. After a reboot, only a
+        timestamp in the future shows a step, and all writes that this node had not seen then count as later."""
+        now_us, monotonic_us = self._leader_time_us(), self._env.monotonic_us()
+        for run in self.runs() if now_us else ():
+            boot, taken_us = (run.seen or ())[:-3] or (None, 0)
+            latest_us = now_us - (monotonic_us - taken_us if boot == self._boot else 0)
+            if run.timestamp > latest_us + SET_BACK_US:
+                earliest_us = latest_us if boot == self._boot else 0
+                run.protocol = packed_uncertainty(earliest_us, earliest_us, run.timestamp)
 
     # ---- what it holds
 
@@ -133,7 +146,7 @@ class Outbox:
             self._outboxes.serial += 1
             run = self.run = Pending(BLIND, AT_ANY, 0, Writes())
             run.since, run.timestamp, run.barrier = since, timestamp, self._outboxes.serial
-            run.seen = *self._epoch, since
+            run.seen = self._boot, self._env.monotonic_us(), *self._epoch, since
             self._stream.take(run)
             self._unconfirmed.append(run)
         self._outboxes.tokens.add(run.payload, writes)

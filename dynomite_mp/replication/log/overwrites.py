@@ -11,6 +11,7 @@ from dynomite_mp.replication.log.entry_log import EntryLog
 Overwrite = tuple[int, int, int, bool]
 """Timestamp, origin, sequence number, and whether it was blind."""
 SPAN_LIMIT_US: Final = 1 << 40
+SET_BACK_US: Final = 1_000_000  # a larger uncertainty comes from a step of the clock, and not from a round trip
 
 
 def packed_uncertainty(earliest_us: int, likely_us: int, latest_us: int) -> int:
@@ -29,6 +30,8 @@ class Acknowledgement:
         self.earliest_us = latest_us - uncertainty % SPAN_LIMIT_US
         self.likely_us = self.earliest_us + uncertainty // SPAN_LIMIT_US
         """An overwrite up to this time counts as earlier. Either order would drop a write, so neither is safe."""
+        if self.latest_us - self.likely_us > SET_BACK_US:
+            self.latest_us = self.likely_us
 
     def precedes(self, timestamp: int, is_blind: bool) -> bool:
         """Return whether another origin's write with that timestamp counts as later.

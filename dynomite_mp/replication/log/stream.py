@@ -39,8 +39,9 @@ class Pending:
         """Gets the reply and Replies.after, in place of the askers."""
         self.barrier = 0
         """The serial number of the last blind overwrite that its node had acknowledged when it came."""
-        self.seen: tuple[int, int, int] | None = None
-        """Of blind overwrites: the log's id, and the highest epoch and entry that their coordinator had seen."""
+        self.seen: tuple[int, ...] | None = None
+        """Of blind overwrites: the machine's boot and monotonic clock, the log's id, and the highest epoch and entry
+        that their coordinator had seen."""
         self.interruptions = 0
         """How many datastores have failed while they executed it."""
 
