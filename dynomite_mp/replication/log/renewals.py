@@ -29,7 +29,6 @@ from dynomite_mp.protocol.log.entries import (
     DATABASE,
     DEADLINE,
     EMPTIED,
-    EXPECT,
     EXPECTED,
     KEYS,
     KIND,
