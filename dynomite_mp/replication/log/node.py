@@ -219,8 +219,8 @@ class LogNode:
             for member in coordinator.shard.members:
                 self._env.send(member, coordinator.shard.name, order)
 
-    def set_aside(self, writes: Sequence[Write]) -> None:
-        set_aside(writes, self._env)
+    def set_aside(self, writes: Sequence[Write], are_conflicts: bool = False) -> None:
+        set_aside(writes, self._env, are_conflicts)
 
     def want_keys(self, shard: Shard, datacenter: str, keys: Sequence[bytes]) -> None:
         """Make the shard's leader ask that datacenter for the keys' whole values."""

@@ -110,7 +110,7 @@ class OldWrites:
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
-        self._has_position = False
+        self._has_position = self._has_gap = False
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Shard] | None = None  # those that have yet to get the file
@@ -123,6 +123,8 @@ class OldWrites:
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
+        if self._has_gap:
+            yield from self._set_aside_all()
         origin = _origin_of(self._host.nonce())
         keys = [key for key, timestamp in self._whole.items() if self._survives(key, timestamp)]
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
@@ -181,6 +183,16 @@ class OldWrites:
                 after_us = 0 if entry.seq > last_elected else switched_us
                 self._add(origin, entry.clock, entry.operations, entry.present, after_us)
             yield from self._store.pause()
+        self._has_gap |= last_elected < entries.acknowledged_after
+
+    def _set_aside_all(self) -> Job[None]:
+        """Save every value, because a damaged log does not name all written keys. Most are just outdated."""
+        cursor = None
+        while cursor != 0 and (node := self._host.log) is not None:
+            cursor, keys = yield from self._store.scan(cursor or 0, PAGE_KEYS_FIRST)
+            values = yield from self._store.values(keys, False, reading_time_ms(self._host, self._store))
+            if writes := existing(self._store, values):
+                node.set_aside(writes, are_conflicts=True)
 
     def _add_flush(self, timestamp: int) -> None:
         """Add a flush to the writes to save. It does not name the keys that it has kept here. The leader finds the

@@ -151,7 +151,7 @@ def has_met_others(replica: Replica) -> bool:
 def has_only_later_writes(replica: Replica, switched_us: int) -> bool:
     """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
     while it reaches no peer."""
-    copy, first = replica.copy, next(map(entry_of, replica.copy.log.read(replica.copy.log.first, 0)), None)
+    copy, first = replica.copy, next((page[0] for page in replica.copy.log.pages(0)), None)
     if first is not None and not first.clock:  # with one datacenter, only an isolated leader writes alone
         return copy.log.position_at(copy.log.last) == START and copy.contents is not Contents.UNKNOWN
     if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:

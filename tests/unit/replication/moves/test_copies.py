@@ -157,7 +157,7 @@ def test_a_node_that_loses_its_data_dir_at_the_switch_deletes_the_keys_that_it_h
     assert [len(keys) for keys in world.contents(None).values()] == [KEYS] * 3
 
 
-@pytest.mark.parametrize("case", ["own key", "moved key", "clock behind", "lost datastore"])
+@pytest.mark.parametrize("case", ["own key", "moved key", "clock behind", "lost datastore", "damaged entry"])
 def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_the_map(case):
     world = filled()
     machine = world.members[1]
@@ -176,6 +176,10 @@ def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_th
     world.run(2)
     assert runs.ask(machine, "RPUSH", key, "precious") == 1
     machine.clock_offset_us = 0
+    if case == "damaged entry":
+        assert runs.ask(machine, "INCR", "later") == 1
+        (replica,) = machine.node.replicas.values()
+        machine.disks[replica.shard.name].logs["entries"].items[0] = b"damaged", 0
     if case == "lost datastore":
         machine.kill()
         machine.store = Store()
@@ -183,5 +187,5 @@ def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_th
     heal()
     world.run(3)
     assert world.run(60, world.is_settled), described(world)
-    assert any(name[0] == "set aside" and b"precious" in name[1] for name in world.counts)
+    assert any(name[0].startswith("set aside") and b"precious" in name[1] for name in world.counts)
     assert world.misplaced() == []
