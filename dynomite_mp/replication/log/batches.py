@@ -56,7 +56,7 @@ from dynomite_mp.replication.datacenters.write_times import EntryClock
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction
+from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, set_aside_unordered
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
@@ -320,10 +320,9 @@ class Batches:
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
         writes, acknowledged = request.payload, _acknowledgement(origin, request)
-        work = self._executor.prepare_writes(writes)
+        work, overtaking = self._executor.prepare_writes(writes), None
         losing = self._overwrites.newer_among(work.keys, acknowledged)
-        timestamp = min(request.timestamp, batch.started_us)  # its coordinator knows only an upper bound of this clock
-        overtaking = None
+        timestamp = min(acknowledged.latest_us, batch.started_us)  # its coordinator knows only an upper bound
         if not self._is_recent(origin, request):
             missed, overtaking = self._missed[origin], self._missed[origin].overtaking
             dropped = missed.outdated(writes, acknowledged, self._env) | missed.superseded(request)
@@ -346,6 +345,7 @@ class Batches:
         if request.number <= self._copy.origins.get(origin, 0) and self._unlogged.are_checkpointed:
             work, written = self._executor.prepare_writes(as_kept(writes)), []
         elif losing or overtaking is not None:
+            set_aside_unordered(request, acknowledged, writes, self._env)
             work, written = self._executor.prepare_writes(writes), [write[KEYS][0] for write in writes]
         batch.add(work, origin, request.number, timestamp, BLIND_REPLY, AT_ONE)
         self._overwrites.note(written, min(timestamp, acknowledged.earliest_us), origin, True)

@@ -64,6 +64,14 @@ def set_aside(writes: Sequence[Write], env: Environment, are_conflicts: bool = F
     log.error("old writes are set aside; run `dynomite-mp recover`: %.200r", keys)
 
 
+def set_aside_unordered(blind: Request, acknowledged: Acknowledgement, kept: Sequence[Write], env: Environment) -> None:
+    """Save the overwrites that lose after the clock was set back. The winner may be from either side of that step."""
+    if acknowledged.latest_us < blind.timestamp and not env.limits.is_cache:
+        keys = {write[KEYS] for write in kept}
+        if losers := [write for write in blind.payload if write[KEYS] not in keys]:
+            set_aside(losers, env, are_conflicts=True)
+
+
 class MissedWrites:
     """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
 
