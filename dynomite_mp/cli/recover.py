@@ -31,6 +31,9 @@ SET_ASIDE: Final = """{node} has set aside old writes in {path}
   only delete it: gives up the old writes"""
 CONFLICTS: Final = """{node} has set aside old writes in {path}
   most of those values may be outdated: load that file into a separate Redis, copy what you need, and delete it"""
+DAMAGED: Final = """{node} has found its outbox damaged, so SETs that it acknowledged just before it stopped may be lost
+  {path} has the outbox's bytes: check the keys that `strings` shows in that file, and delete it"""
+ADVICE_BY_SUFFIX: Final = {"conflicts": CONFLICTS, "damaged": DAMAGED}
 
 Document = dict[str, Any]
 
@@ -171,5 +174,5 @@ def state_text(state: Document) -> str:
         found.append(f"{', '.join(state['lost_writes'])}: an election has lost writes; see --accept-loss")
         found.append("  a merge can lose writes too; look for lost-writes and set-aside in each replica's data_dir")
     for node, path in state.get("set_aside", {}).items():
-        found.append((CONFLICTS if path.endswith("-conflicts") else SET_ASIDE).format(node=node, path=path))
+        found.append(ADVICE_BY_SUFFIX.get(path.rpartition("-")[2], SET_ASIDE).format(node=node, path=path))
     return "\n".join(found)

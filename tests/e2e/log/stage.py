@@ -21,7 +21,9 @@ def log_stage(layout: str = "1x3", **conf: Any) -> Iterator[Stage]:
     with running_stage(LAYOUTS[layout], **{"replication": "log", **conf}) as stage:
         stage.cluster.wait_leading()
         yield stage
-        assert not [node.tail(40) for node in stage.cluster.nodes if "Traceback" in node.log()]
+        for node in stage.cluster.nodes:
+            before, found, after = node.log().partition("Traceback")
+            assert not found, before[-2000:] + found + after[:4000]
 
 
 @contextlib.contextmanager

@@ -32,7 +32,8 @@ from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 from dynomite_mp.workers.io.log.scratch import ScratchFile
-from dynomite_mp.workers.io.log.segments import SegmentFiles, SpareSpace
+from dynomite_mp.workers.io.log.segments import SegmentFiles, SpareSpace, damaged_segments
+from dynomite_mp.workers.io.log.set_aside import keep_damaged_outbox
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -122,6 +123,8 @@ class ShardFiles:
 
     def records(self, name: str) -> SegmentFiles:
         if name not in self._records:
+            if name == "outbox" and (lost := damaged_segments(self._directory, name, has_crashed=self._has_crashed)):
+                keep_damaged_outbox(self._directory.parent.parent, lost)
             spare = self._spare if name == "entries" else None
             self._records[name] = SegmentFiles(self._directory, name, spare=spare)
         return self._records[name]

@@ -25,6 +25,7 @@ log = logging.getLogger("dynomite_mp.io")
 SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
+TORN_BYTES_MOST: Final = 64 << 20  # a larger length in an outbox is damage
 HEAD: Final = struct.Struct("<II")
 WRONG_BITS: Final = (0, *(0x8000_0000 >> bit for bit in range(32)))
 
@@ -74,6 +75,20 @@ def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
         if failure.errno not in (errno.ENOENT, *UNREADABLE):
             raise
         return b""
+
+
+def damaged_segments(directory: Path, name: str, *, has_crashed: bool) -> list[bytes]:
+    """Return the contents of the segments that have lost a record. A torn tail does not count. Call this before
+    SegmentFiles opens them, because that cuts off the damage."""
+    paths, found = sorted(directory.glob(f"{name}-*[0-9]")), []
+    for path in paths:
+        segment, content = Segment(0, path, path.stat().st_size), _content_of(path)
+        tail = content[(segment.index() or [0])[-1] :]
+        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0] < TORN_BYTES_MOST
+        is_torn = (is_unfinished and path == paths[-1]) or (has_crashed and tail.endswith(b"\0"))
+        if segment.damaged or len(content) < segment.size_bytes or (tail and not is_torn):
+            found.append(content)
+    return found
 
 
 class SpareSpace:

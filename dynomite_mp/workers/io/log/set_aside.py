@@ -1,8 +1,10 @@
 """Keeps the writes that a node cannot order or that an election has lost, until an operator applies or deletes them.
 
-Each file is a plain stream of the datastore's commands, so it can be sent to any node's client port.
+Each file is a plain stream of the datastore's commands, so it can be sent to any node's client port. The exception
+is DAMAGED_OUTBOX, which has the segments' bytes.
 """
 
+import logging
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,14 +13,27 @@ from typing import Final
 from dynomite_mp.atomic_file import sync_directory, sync_file
 from dynomite_mp.ipc.bulletin import SET_ASIDE, RecoveryRow
 
+log = logging.getLogger("dynomite_mp.io")
+
 NAME: Final = "set-aside"
 CONFLICTS: Final = "set-aside-conflicts"
+DAMAGED_OUTBOX: Final = "set-aside-damaged"
 LOST: Final = "lost-writes"
 
 
 def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False) -> None:
     """Raises OSError, so that the outbox keeps writes for which the disk has no room."""
     _append(data_dir / (CONFLICTS if are_conflicts else NAME), commands)
+
+
+def keep_damaged_outbox(data_dir: Path, segments: Iterable[bytes]) -> None:
+    """No peer can heal an outbox, so an operator must learn of the damage. A full disk must not stop the node."""
+    path = data_dir / DAMAGED_OUTBOX
+    log.error("an outbox is damaged, so acknowledged SETs may be lost; its bytes go to %s", path)
+    try:
+        _append(path, segments, is_synced=True)
+    except OSError as failure:
+        log.error("%s cannot be written: %s; check the disk of data_dir", path, failure.strerror)
 
 
 def _append(path: Path, commands: Iterable[bytes], *, is_synced: bool = False) -> None:
@@ -56,5 +71,5 @@ def finish_lost(data_dir: Path, name: str) -> None:
 
 def set_aside_rows(data_dir: Path) -> tuple[RecoveryRow, ...]:
     """Name one file at a time."""
-    paths = [data_dir / name for name in (NAME, CONFLICTS) if os.access(data_dir / name, os.F_OK)]
+    paths = [data_dir / name for name in (NAME, CONFLICTS, DAMAGED_OUTBOX) if os.access(data_dir / name, os.F_OK)]
     return tuple(RecoveryRow("", SET_ASIDE, reason=str(path)) for path in paths[:1])

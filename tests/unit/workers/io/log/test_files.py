@@ -16,6 +16,7 @@ from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles
 from dynomite_mp.workers.io.log.segments import HEAD, SPARE_BYTES, SegmentFiles
+from dynomite_mp.workers.io.log.set_aside import set_aside_rows
 
 RECORD_BYTES = 100 - HEAD.size
 IN_SEGMENT = 4
@@ -372,3 +373,28 @@ def test_every_read_is_announced_with_its_size(reopen):
     assert records.read(1, 0) + records.read(2, 200) == [record(1), record(2), record(3)]
     records.truncate(6)
     assert sizes == [100 * IN_SEGMENT, 100, 200, 100 * IN_SEGMENT]
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "new", "has_crashed", "is_reported"),
+    [
+        (0, 0, b"", False, False),
+        (150, 151, b"x", False, True),
+        (250, 251, b"x", True, True),
+        (100, 108, b"garbage!", False, True),
+        (100, 200, bytes(100), True, True),
+        (250, 300, bytes(50), False, True),
+        (250, 300, bytes(50), True, False),
+        (250, 300, b"", False, False),
+    ],
+)
+def test_a_damaged_outbox_is_kept_and_reported(tmp_path, start, end, new, has_crashed, is_reported):
+    files = ShardFiles(directory := tmp_path / "log" / "shard")
+    files.records("outbox").append([record(number) for number in (1, 2, 3)])
+    files.close()
+    (path,) = directory.glob("outbox-*")
+    path.write_bytes(content := path.read_bytes()[:start] + new + path.read_bytes()[end:])
+    files = ShardFiles(directory, has_crashed=has_crashed)
+    assert files.records("outbox").read(1, 0) == [record(1)]
+    files.close()
+    assert [(tmp_path / row.reason).read_bytes() for row in set_aside_rows(tmp_path)] == [content] * is_reported
