@@ -442,7 +442,7 @@ class Peering:
         self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[messages.PAGE_WRITES] if page else writes) for key in write[KEYS])
         floor = {origin: number + 1} if self._positions.may_have_copied(origin, number) else None
-        marks = yield from self.history.look_up(place, vector, keys, floor)
+        marks = yield from self.history.look_up(place, vector, keys, floor, writes=writes, deadlines=present)
         marked = {one for own in marks.values() for one in own.writes} - {self._positions.origin}
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover

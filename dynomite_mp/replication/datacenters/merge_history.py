@@ -13,11 +13,11 @@ Invariants:
 - the window is replaced only between two transactions.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import Entry, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, Entry, Write, entry_of
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -160,11 +160,12 @@ class MergeHistory:
     # ---- one entry or page
 
     def look_up(
-        self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None, *, is_page: bool = False
-    ) -> Job[Mapping[bytes, Marks]]:
+        self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None, *, is_page: bool = False,
+        writes: Sequence[Write] = (), deadlines: Mapping[bytes, int] | None = None,
+    ) -> Job[Mapping[bytes, Marks]]:  # fmt: skip
         """Make the window ready for these keys. Return the marks of the writes that it does not have.
 
-        `floor`: see Positions.floor; None: that of the shard."""
+        `floor`: see Positions.floor; None: that of the shard. `writes` and `deadlines` are those of an entry."""
         window, positions = self.window, self._positions
         is_covered, ranges = self._is_covered(place, seen), positions.ranges()
         if is_page and not covers(seen, positions.shared(place, positions.copied_at(window.since))):
@@ -176,7 +177,7 @@ class MergeHistory:
         floor = {} if covers(seen, floor) else floor
         if window.is_on_disk:
             keys = dict.fromkeys(keys)
-            yield from self._load(keys)
+            yield from self._load(keys, self._accumulations(writes, deadlines or {}))
         has_omitted = bool(window.omitted) and not window.omitted.keys().isdisjoint(keys)
         if is_covered and not (has_omitted or window.has_marks or ranges or floor):
             return {}
@@ -185,8 +186,8 @@ class MergeHistory:
             base = self._bases[place]  # the table may also have entries that the window has
             copied = ((one, self._copy.origins.get(slot(Slot.COPIED, one), 0)) for one in marks.contains)
             base = joined(base, {one: min(most, marks.contains[one]) for one, most in copied})
-            writes = marks.writes.items()
-            marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in writes}
+            listed = marks.writes.items()
+            marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in listed}
             found[key] = marks
         for key, marks in found.items():
             if own := window.keys.get(key):
@@ -200,10 +201,18 @@ class MergeHistory:
                 marks.contains = joined(marks.contains, vector) if owns(key) else marks.contains
         return found
 
-    def _load(self, keys: Iterable[bytes]) -> Job[None]:
+    def _accumulations(self, writes: Sequence[Write], deadlines: Mapping[bytes, int]) -> dict[bytes, str]:
+        found = {key: "" for key, deadline in deadlines.items() if deadline > 0}
+        for write in writes:
+            label = self.window.accumulation_of(write)
+            for key in write[KEYS]:
+                found[key] = label if found.get(key, label) == label else ""
+        return found
+
+    def _load(self, keys: Iterable[bytes], accumulations: Mapping[bytes, str]) -> Job[None]:
         paused, most_bytes = self.loaded, self._env.limits.history_bytes // KEY_SHARE
         for key in keys:
-            self.loaded += self.window.load(key, most_bytes)
+            self.loaded += self.window.load(key, most_bytes, accumulations.get(key, ""))
             if self.loaded > paused + LOADED_PER_PAUSE:
                 paused = self.loaded
                 yield from self._copy.datastore.pause()

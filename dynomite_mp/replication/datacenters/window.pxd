@@ -47,10 +47,14 @@ cdef class KeyWindow:
     cdef Lifetime lifetime
     cdef readonly object marks      # of the writes in a value from a catch-up
     cdef Py_ssize_t size_bytes
+    cdef str accumulation           # on disk: the label of all its writes if they only accumulate, and otherwise ""
+    cdef bint is_shortened
 
     cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new)
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1
     cdef bint has_unseen(self, int64_t origin, dict seen) except -1
+    cdef void note_accumulation(self, str label) noexcept
+    cdef Py_ssize_t shorten(self) except -1
     cdef int drop_first(self) except -1
 
 
@@ -71,6 +75,8 @@ cdef class Window:
     cdef dict loaded                # on disk: the keys whose writes are also in memory, the least recently used first
     cdef readonly dict omitted      # for those with too many writes: the entry and clock of the last that is left out
 
+    cpdef str accumulation_of(self, tuple write)
+    cdef Py_ssize_t read_notes(self, bytes key, Py_ssize_t most_bytes) except -1
     cdef divided(self, writes)
     cdef int take(self, bytes key, tuple note) except -1
     cdef int apply(self, bytes key, tuple note) except -1

@@ -62,8 +62,12 @@ class Window:
     def note(self, own: int, entry: Entry) -> None:
         """Add an entry's writes to the window. `own` is the shard's origin."""
     def flush(self) -> None: ...
-    def load(self, key: bytes, most_bytes: int) -> int:
-        """Read the key's latest writes from the disk, unless they are in memory. Return their number."""
+    def accumulation_of(self, write: Write) -> str:
+        """Return the write's label if it only accumulates, and otherwise ""."""
+    def load(self, key: bytes, most_bytes: int, accumulation: str = "") -> int:
+        """Read the key's latest writes from the disk, unless they are in memory. Return their number.
+
+        `accumulation` is that of all arriving writes of the key."""
     def evict(self, most_bytes: int) -> None: ...
     def forget(self, most: int) -> bool:
         """Drop the writes up to `since` from memory. Return whether it has stopped at `most` writes."""

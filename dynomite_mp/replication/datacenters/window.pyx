@@ -4,6 +4,8 @@ Each entry that arrives says how far its shard had merged every log. A write in 
 concurrent with the entry. The window is read from the log, so any new leader has it.
 
 A window on disk writes a note of each write to a scratch file, and builds a key's window from its notes on demand.
+While all writes of a key only accumulate, as increments do, their history changes no merge. That key's window then has
+only its last writes. Any other write that arrives loads all of them again.
 """
 
 from cpython.object cimport PyObject
@@ -173,6 +175,18 @@ cdef class KeyWindow:
     def awaits_value(self, int64_t seen):
         return self.was_needed and self.wanted > seen
 
+    cdef void note_accumulation(self, str label) noexcept:
+        self.accumulation = label if self.accumulation is None or self.accumulation == label else ""
+
+    cdef Py_ssize_t shorten(self) except -1:
+        """Keep the last few writes, and each origin's last one: it shows that an entry is concurrent with that origin.
+        Return the size of the others."""
+        cdef Item item
+        cdef Py_ssize_t before_bytes = self.size_bytes, first = len(self.all) - LAST_FEW
+        self.all = [*{item.origin: item for item in self.all[:first]}.values(), *self.all[first:]]
+        self.size_bytes, self.by_origin, self.is_shortened = sum([size_of(item) for item in self.all]), {}, True
+        return before_bytes - self.size_bytes
+
     cdef int drop_first(self) except -1:
         cdef Item item = self.all[self.start]
         self.all[self.start] = None
@@ -268,6 +282,8 @@ cdef class Window:
             window = self.note_own(item) if source == OWN else self.note_merged(item, source == VALUE, reply)
         if window is None:
             return 0
+        if self.scratch is not None and window.accumulation != "":
+            window.note_accumulation(self.accumulation_of(write) if source < VALUE and found <= 0 else "")
         if source >= VALUE or write[KIND] >= SENT_VALUE:
             packed = unpack(reply)[VALUE_LIFETIME] if source >= VALUE else unpack(write[EXPECTED])[WANTED_LIFETIME]
             window.lifetime = Lifetime.unpacked(packed)
@@ -296,12 +312,25 @@ cdef class Window:
             unwritten, self.unwritten = self.unwritten, []
             self.scratch.add(unwritten)
 
-    def load(self, bytes key, Py_ssize_t most_bytes):
-        if self.loaded.pop(key, False):
-            self.loaded[key] = True
-            return 0
-        self.flush()
+    cpdef str accumulation_of(self, tuple write):
+        return self.label(write) if len(write[KEYS]) == 1 and self.copy.datastore.accumulates(write) else ""
+
+    def load(self, bytes key, Py_ssize_t most_bytes, str accumulation=""):
+        cdef KeyWindow window = self.keys.get(key)
+        cdef bint is_loaded = self.loaded.pop(key, False)
+        if window is not None and window.is_shortened and not (accumulation and accumulation == window.accumulation):
+            self.item_bytes, is_loaded = self.item_bytes - window.size_bytes, False
+            del self.keys[key]
         self.loaded[key] = True
+        count = 0 if is_loaded else self.read_notes(key, most_bytes)
+        if (window := self.keys.get(key)) is not None:
+            window.note_accumulation(accumulation)
+            if window.accumulation and len(window.all) > 4 * LAST_FEW:
+                self.item_bytes -= window.shorten()
+        return count
+
+    cdef Py_ssize_t read_notes(self, bytes key, Py_ssize_t most_bytes) except -1:
+        self.flush()
         notes, omitted = self.scratch.get(key, self.since, most_bytes)
         for note in notes:
             self.apply(key, unpack(note))

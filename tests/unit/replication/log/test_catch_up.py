@@ -186,6 +186,29 @@ def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
     assert (stored(one, "k9")[:3], stored(one, "n0")) == (b"dc3", b"150")
 
 
+def test_a_counter_needs_its_history_in_memory_only_for_an_overwrite():
+    world, one, other = datacenters(2, limits=Limits(history_bytes=1 << 20))
+    heal, lengths = isolate(other), []
+    write(one, *[f"SET large {'x' * 60_000}"] * 20)
+    for number in range(100):
+        write(other, *["INCR n", "INCR reset"] if number != 20 else ["SET reset 1000"])
+        write(one, "INCR n", "INCR reset")
+
+    def watch():
+        window = leader(one).exchange.history.window
+        lengths.extend([len(window.keys[b"n"].items)] if window.is_on_disk and b"n" in window.keys else ())
+        totals.add(int(stored(one, "reset")))
+        world.at(200, watch)
+
+    totals = set()
+    watch()
+    heal()
+    settled(world)
+    assert min(lengths) < 40
+    assert not totals.intersection(range(1000, 1080)), "the later increments are repeated on top of the SET"
+    assert (stored(one, "n"), stored(one, "reset")) == (b"199", b"1159")
+
+
 def test_no_transaction_waits_for_the_whole_merge_history(monkeypatch):
     world, one, *others = datacenters(3, limits=Limits(history_bytes=60_000))
     heals, note, batches = list(map(isolate, others)), MergeHistory.note, []

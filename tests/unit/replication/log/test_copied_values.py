@@ -75,7 +75,7 @@ def test_a_mark_of_a_lost_origin_without_a_position_causes_no_endless_requests(m
     exchange = replica.role.exchange
     lost = origin_of(exchange.shippers[0].remote.place, 77, {})
 
-    def look_up(_place, _seen, keys, _floor):
+    def look_up(_place, _seen, keys, _floor, **_):
         yield from ()
         return {key: Marks({lost: Mark(5, 1)}) for key in keys}
 
