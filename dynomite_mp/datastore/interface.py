@@ -214,6 +214,20 @@ class FlushRules(Protocol):
         """Delete what an interrupted flush has left. The caller ends the transaction with `save`."""
 
 
+class PartialValues(Protocol):
+    """See replication.log.partial_reloads."""
+
+    @property
+    def keep_applying(self) -> Callable[[Iterable[bytes]], None]:
+        """Makes the next `apply` run the writes of these keys, although they are dirty."""
+
+    def read(self, fields: Mapping[bytes, Sequence[bytes]], now_ms: int) -> Job[list[Write]]:
+        """Return the writes that set these fields and their keys' deadlines. A key without any needs a whole value."""
+
+    def with_deadline(self, last: Write, deadline_ms: int) -> Write | None:
+        """Replace the deadline in the last write of a whole value. Return None if it has none."""
+
+
 class Datastore(Protocol):
     """One replica's connection. Every job may raise DatastoreTrouble."""
 
@@ -251,6 +265,9 @@ class Datastore(Protocol):
     @property
     def flush_rules(self) -> FlushRules | None:
         """None: a flush cannot be merged into another log."""
+
+    @property
+    def partial_values(self) -> PartialValues | None: ...
 
     @property
     def can_keep_all_keys(self) -> bool:

@@ -24,7 +24,7 @@ cdef class Executed:
 @cython.final
 @cython.no_gc
 cdef class Applied:
-    cdef public dict dirty
+    cdef public dict dirty, fields
     cdef public list partial
     cdef public set replaced
     cdef public object refusal

@@ -52,6 +52,8 @@ class Applied:
     dirty: dict[bytes, int]
     partial: list[bytes]
     """Those of them that were missing, and now hold only the later writes."""
+    fields: dict[bytes, set[bytes]]
+    """For dirty keys whose writes have all run: the hash fields that those may have spoiled, if that is all."""
     refusal: str
     replaced: set[bytes]
     """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""

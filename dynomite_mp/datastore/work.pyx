@@ -32,6 +32,7 @@ cdef class Applied:
 
     def __cinit__(self):
         self.dirty, self.partial, self.replaced, self.refusal = {}, [], set(), ""
+        self.fields = {}
 
 
 cpdef resume(job, replies):

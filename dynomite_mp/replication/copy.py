@@ -161,6 +161,7 @@ class Copier:
 
     def follow(self, leader: str, log_info: LogInfo) -> None:
         """Take note that the replica's log is now a prefix of this leader's."""
+        self._copy.partial.forget()
         has_cursors = self._source and self._env.peers.is_current(self._source)  # version 1 does not check them
         is_same = (leader, log_info.epoch) == (self._leader, self._log_info.epoch)
         self._leader, self._log_info, self._moved_ms = leader, log_info, self._env.now_ms
@@ -196,6 +197,7 @@ class Copier:
         dirty, (at, cursor) = self._copy.dirty, self._place
         if self._reloaded and not dirty:
             self._reloaded = {}
+            self._copy.partial.forget()
         has_work = dirty or self._arrived or at < len(self._passes)
         self.is_idle = self.goal is Goal.NONE and not (has_work or self._asked)
         if not has_work:
@@ -246,9 +248,15 @@ class Copier:
     def _ask(self, keys: Sequence[bytes], cursor: Cursor | None, place: Place | None, own: int = 0) -> None:
         scan, self._source = self._passes[place[PASS]] if place else Pass(), self._source or self._choose_source()
         skip = () if cursor is None else self._pager.skipped(self._copy.dirty)
+        fields, partial = None, self._copy.partial
+        if self.is_scanning or not self._env.peers.is_current(self._source):  # during a scan, any part may be stale
+            partial.forget()
+        elif partial.fields:
+            fields = partial.to_ask(keys)
+            keys = keys if fields else [key for key in keys if key not in partial.fields]
         fetch = Fetch(
             0, self._env.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
-            self._scan, scan.which, scan.bound, skip, scan.only_missing,
+            self._scan, scan.which, scan.bound, skip, scan.only_missing, fields or None,
         )  # fmt: skip
         self._asked, self._moved_ms = Asked(fetch, place, own), self._env.now_ms
         self._has_asked_page = place is not None
@@ -326,7 +334,14 @@ class Copier:
         doubts_clock = self.goal is Goal.EXPIRY or copy.expired_ms not in (0, UNREAD_CLOCK_MS)
         if asked.place and (doubts_clock or self._log_info.has_lost_writes):
             yield from set_aside_unexpired(self._env, copy, values.writes)
-        refused = yield from copy.put(values.writes, origins, asked.fetch.keys)
+        writes, unfinished = values.writes, None
+        if asked.fetch.fields:
+            writes, unfinished = yield from copy.partial.take_parts(asked.fetch.fields, writes, self._env.wall_ms())
+        elif self.is_scanning:
+            copy.partial.forget()
+        elif self._env.peers.is_current(self._source or self._leader):
+            writes, unfinished = copy.partial.take_values(writes, self._env.wall_ms())
+        refused = yield from copy.put(writes, origins, asked.fetch.keys, unfinished)
         self.library_copies += FUNCTIONS in asked.fetch.keys
         if FUNCTIONS in refused:
             log.error("shard %s: the function libraries cannot be copied: %s", copy.name, copy.refusal)
@@ -514,6 +529,10 @@ class Source:
             keys = yield from datastore.missing(keys)
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
             keys = keys[: (yield from fitting(datastore, keys))]
+        if fetch.fields:
+            is_exact = not (self._copy.expired_ms or self._copy.dirty or datastore.evicts)
+            parts = datastore.partial_values if is_exact else None
+            return (yield from parts.read(fetch.fields, self._env.wall_ms())) if parts else []
         writes = yield from datastore.page_values(keys, fetch.is_portable, self._env.wall_ms())
         # The other followers may still have these keys, so the log checkpoints them.
         if self._copy.expired_ms and not self.is_interim:

@@ -57,6 +57,7 @@ class MemcacheStore:
         self._clock_error_ms = options.clock_error_ms
         self._writers = options.writers
         self._ids = CasIds(1)
+        self.partial_values = None
         self.evicts = True
         """False while memcached is far from its memory limit, so that no reads are sampled."""
         self.is_full = False

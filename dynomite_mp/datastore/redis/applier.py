@@ -14,7 +14,7 @@ keys. Whatever they leave of that key is removed, unless they replace it whole. 
 """
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import ALL_KEYS, Job
@@ -24,6 +24,7 @@ from dynomite_mp.datastore.redis.expectations import add_entry, are_expected
 from dynomite_mp.datastore.redis.field_rewrites import only_rewrites, with_rewrites
 from dynomite_mp.datastore.redis.key_conflicts import by_key
 from dynomite_mp.datastore.redis.merge import name_of
+from dynomite_mp.datastore.redis.partial_values import differing_fields
 from dynomite_mp.datastore.redis.renames import copies_key
 from dynomite_mp.datastore.redis.steps import as_steps, in_turn, steps_of
 from dynomite_mp.datastore.redis.swaps import emptied_by, in_others, swapped_by
@@ -125,6 +126,9 @@ class Applier:
                 applied.is_torn |= len(set(keys)) > 1
         return applied
 
+    def keep_applying(self, keys: Iterable[bytes]) -> None:
+        self._is_missing |= dict.fromkeys(keys, False)
+
     def _take_doubted(self, writes: Writes, dirty: Collection[bytes], is_partial: bool) -> dict[bytes, bool]:
         """Return the dirty keys whose writes are to run. A reload passes here too, which ends the doubt."""
         known = self._is_missing
@@ -143,6 +147,7 @@ class Applier:
             if is_error(reply) and write[KIND] != EXPECT and failed.dirty.keys().isdisjoint(write[KEYS]):
                 refused |= dict.fromkeys(write[KEYS], seq)
             _note_reply(failed, write, seq, reply)
+        applied.fields = differing_fields(writes, replies, failed.dirty.keys() - applied.dirty.keys())
         applied.replaced = {*applied.replaced, *(key for key in doubted if failed.dirty.get(key) != EARLIER)}
         for key, seq in failed.dirty.items():
             if seq != EARLIER:

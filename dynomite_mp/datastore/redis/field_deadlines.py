@@ -3,7 +3,7 @@
     HINCRBY h f 1   -->   HINCRBY h f 1, and at the end of the entry: HPEXPIRETIME h FIELDS 1 f, with the leader's reply
 
 A late follower would create that field anew without a deadline, and would find no field to persist or renew. If its
-deadlines differ from the leader's, it reloads the hash.
+deadlines differ from the leader's, it reloads those fields.
 
 Invariant: the checks cover all that the entry derives from such a field, also in the target of a RENAME or COPY.
 

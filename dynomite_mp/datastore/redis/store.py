@@ -32,6 +32,7 @@ from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.key_conflicts import KeyConflicts, by_key, with_deadline
 from dynomite_mp.datastore.redis.late_replay import spoiled_keys
 from dynomite_mp.datastore.redis.own_clock import OwnClock
+from dynomite_mp.datastore.redis.partial_values import PartialValues
 from dynomite_mp.datastore.redis.per_write import joined_strings
 from dynomite_mp.datastore.redis.pieces import PIECE_BYTES, WHOLE_BYTES_MOST, Pieces, strings_in
 from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
@@ -85,6 +86,7 @@ class RedisStore:
         self._rights = Rights(options.secret, options.user, options.password)
         self._applier = Applier(self._transactions, self._rights)
         self.apply, self.link = self._applier.apply, self._transactions.link
+        self.partial_values = PartialValues(self._transactions, self._applier.keep_applying)
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
         self._is_near_limit = self._is_on_disk = self._can_evict = False
         self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0

@@ -332,6 +332,8 @@ class Fetch(NamedTuple):
     """Large keys that the sender already has."""
     only_missing: bool = False
     """Of `keys`, only those that do not exist are wanted."""
+    fields: dict[bytes, list[bytes]] | None = None
+    """Of `keys`, only these fields and the deadlines are wanted; see replication.log.partial_reloads."""
 
 
 class Values(NamedTuple):

@@ -13,7 +13,7 @@ cdef object LEADER, AHEAD, LOST
 cdef class LocalCopy:
     cdef dict __dict__              # the fields that only recovery uses
     cdef public EntryLog log
-    cdef public object datastore, missing, ballot, contents, cluster, clock_ms, expired_ms, _remains, ahead
+    cdef public object datastore, partial, missing, ballot, contents, cluster, clock_ms, expired_ms, _remains, ahead
     cdef public dict dirty, origins
     cdef public set unconfirmed
     cdef public list unlogged, carried

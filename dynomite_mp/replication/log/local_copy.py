@@ -34,6 +34,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog,
 from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
 from dynomite_mp.replication.log.linked_keys import linked_keys, with_results
+from dynomite_mp.replication.log.partial_reloads import PartialReloads
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.resume import resume
 from dynomite_mp.replication.log.stored_state import (
@@ -70,6 +71,7 @@ class LocalCopy:
         self.contents, self._remains, self.ahead = Contents.LOST, Remains.NOTHING, START
         self.dirty: Dirty = {}
         self.unconfirmed: set[bytes] = set()  # counts only for dirty keys; see checked_records.py
+        self.partial = PartialReloads(datastore)
         self.unlogged: list[Overwritten] = []  # executed by the datastore, and not in the log
         self.origins: dict[int, int] = {}  # the highest request number of each; the most recent origin last
         self.missing = MissingValues()
@@ -198,6 +200,7 @@ class LocalCopy:
         for key in keys:
             self.dirty[key] = min(seq, self.dirty.get(key, seq))
             self.unconfirmed.discard(key)
+            self.partial.fields.pop(key, None)
         if seq < highest:
             self.dirty = lowest_first(self.dirty)
 
@@ -293,6 +296,7 @@ class LocalCopy:
         if record is not None:
             record = with_journal(record, stored, self.on_strays)
         self.log.attach()
+        self.partial.forget()
         is_foreign = record is not None and len({record.log_id, self.ballot.log_id} - {0}) > 1
         if record is None or is_foreign or self.ballot.has_lost(record, self.log.terms):
             yield from self._open_without_record(may_be_own=record is None and not self._has_other_address)
@@ -392,7 +396,10 @@ class LocalCopy:
             journal.append(UNCHECKED)
         skipped = self._skipped_keys(entries) if self.dirty and self.unconfirmed else self.dirty
         record = self.record(term, seq, journal, origins, stored_dirty, overwrites)
-        applied = yield from self.datastore.apply(entries, skipped, record, is_partial)
+        has_partial = bool(self.partial.fields)
+        due = self.partial.before(entries) if has_partial else entries
+        applied = yield from self.datastore.apply(due, skipped, record, is_partial)
+        rows = self.partial.after(entries, applied.fields, self.dirty) if has_partial or applied.fields else None
         self.has_moved_keys |= applied.has_moved_keys
         if has_moved := applied.has_moved_keys and len(skipped) < len(self.dirty):
             self.mark_unconfirmed([ALL_KEYS], entries[0].seq)
@@ -406,7 +413,10 @@ class LocalCopy:
                 self.contents = Contents.MIXED
                 self.mark_dirty((ORIGINS,), seq)
             record = self.record(term, seq, [key for key in journal if key != UNCHECKED], origins, None, overwrites)
+            self.partial.fields |= rows or {}
             yield from self.datastore.save(record, applied.partial)
+        elif rows:
+            self.partial.fields |= rows
         return origins, CONFIRMS + record[-CHECKSUM_BYTES:]
 
     def _skipped_keys(self, entries: Sequence[Entry]) -> Dirty:
@@ -415,8 +425,13 @@ class LocalCopy:
             self.mark_unconfirmed(with_results(keys, linked_keys(entries)), entries[0].seq)
         return {key: since for key, since in self.dirty.items() if key not in self.unconfirmed}
 
-    def put(self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes]) -> Job[Collection[bytes]]:
-        """Take the values of the end of this log. Return the keys that the datastore has refused."""
+    def put(
+        self, writes: Sequence[Write], origins: dict[int, int], asked: Sequence[bytes],
+        unfinished: dict[bytes, set[bytes]] | None = None,
+    ) -> Job[Collection[bytes]]:  # fmt: skip
+        """Take the values of the end of this log. Return the keys that the datastore has refused.
+
+        `unfinished` are the keys that stay dirty, with their rows for `partial`."""
         term, seq = self.log.term, self.log.last
         keys = [key for write in writes for key in write[KEYS]] if self.has_position or self.dirty else []
         refused: Dirty = {}
@@ -436,7 +451,9 @@ class LocalCopy:
         if refused and self.has_position and may_be_partial(writes, refused):
             self.contents = Contents.MIXED
             due.append(ORIGINS)  # only a reload ends MIXED, and an entry may overwrite the refused keys
+        due += unfinished or ()
         self.mark_dirty(due, seq + 1)
+        self.partial.fields |= {key: own for key, own in (unfinished or {}).items() if key not in refused}
         reloaded = {*keys, ORIGINS, *(key for key in asked if key.startswith(RESERVED))} - {*due, ALL_KEYS}
         left = {key: since for key, since in self.dirty.items() if key not in reloaded}
         contents = Contents.EXACT if self.has_position and not left else self.contents

@@ -159,3 +159,30 @@ def test_a_merge_of_expiring_fields_has_the_result_of_one_server(redis_8):
         assert [fields(key) for key in PARTITIONS] == [fields(f"one server: {key}") for key in PARTITIONS]
         saved = (path for node in stage.cluster.nodes for path in damage.data_dir(node).glob("set-aside-conflicts"))
         assert any(b"loser" in path.read_bytes() for path in saved)
+
+
+LATE_WRITES = "HINCRBY h a 1", "HPERSIST h FIELDS 1 a", f"HPEXPIREAT h {LATER_MS} FIELDS 1 b", "HINCRBY h c 1"
+
+
+@pytest.mark.slow
+def test_a_late_follower_reloads_only_the_fields_that_have_expired(redis_8):
+    def with_redis_8(nodes):
+        for node in nodes:
+            node.environ["PATH"] = str(Path(redis_8).parent)
+
+    with log_stage(prepare=with_redis_8, **PATIENT) as stage:
+        (leader, late, _), deadline_s = leader_first(stage.cluster), int(time.time()) + 4
+        leader.call("HSET", "h", "a", 1, "b", 2, "c", 3, "d", 4)
+        leader.call("PEXPIREAT", "h", LATER_MS)
+        leader.call("HEXPIREAT", "h", deadline_s, "FIELDS", 3, *"abc")
+        wait_for(lambda: stored(late, "HEXPIRETIME", "h", "FIELDS", 1, "a") == [deadline_s], 30, "the deadlines")
+        os.kill(pid := late.pid_of("io[0]"), signal.SIGSTOP)
+        try:
+            assert [leader.call(*command.split()) for command in LATE_WRITES] == [2, [1], [1], 4]
+            wait_for(lambda: time.time() > deadline_s + 0.1, 30, "the deadline")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        wait_for(lambda: stored(late, "HMGET", "h", *"abcd") == [b"2", b"2", None, b"4"], 30, "the reload")
+        assert stored(late, "HPEXPIRETIME", "h", "FIELDS", 2, *"ab") == [-1, LATER_MS]
+        assert stored(late, "PEXPIRETIME", "h") == LATER_MS
+        assert b"cmdstat_restore" not in stored(late, "INFO", "commandstats")

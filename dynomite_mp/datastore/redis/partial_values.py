@@ -1,0 +1,86 @@
+"""Reads single fields of a hash and a key's deadline for a partial reload; see replication.log.partial_reloads."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.datastore.redis.elements import parsed
+from dynomite_mp.datastore.redis.field_deadlines import fields_in
+from dynomite_mp.datastore.redis.merge import name_of
+from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
+from dynomite_mp.datastore.redis.steps import split_name
+from dynomite_mp.datastore.redis.transactions import Transactions
+from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, EXPECTED, MODIFY, Write
+from dynomite_mp.protocol.redis.replies import elements_of, is_error
+from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.transaction_commands import words_in
+
+MISSING: Final = -2
+CHECK: Final = b"hpexpiretime"
+FIELDS_OF: Final[dict[bytes, Callable[[Sequence[bytes]], Sequence[bytes]]]] = {
+    **dict.fromkeys((b"hset", b"hmset", b"hincrby", b"hincrbyfloat"), lambda words: words[2::2]),
+    **dict.fromkeys((b"hdel", b"hmget"), lambda words: words[2:]),
+    **dict.fromkeys((b"hsetex", b"hgetex", b"hgetdel", b"hpersist", b"hexpireat", b"hpexpireat", CHECK), fields_in),
+}
+KEEP_THE_VALUE: Final = frozenset({b"exists", b"pexpiretime", b"pexpireat", b"expireat", b"persist"})
+DEADLINE_AT: Final = {b"restore": 2, b"pexpireat": 2, b"set": 4, b"eval": 4}  # in the last command of a value
+
+
+def differing_fields(
+    writes: Iterable[Write], replies: Iterable[bytes], keys: Collection[bytes]
+) -> dict[bytes, set[bytes]]:
+    """Return the fields with unexpected replies, for each of these keys of which the writes have spoiled no more."""
+    found = {key: set[bytes]() for key in keys}
+    for write, reply in zip(writes, replies, strict=True):
+        kind, _, names, command, expected, _ = write
+        if found.keys().isdisjoint(names):
+            continue
+        name, differs = name_of(write), expected not in (b"", reply)
+        is_local = name in FIELDS_OF or (not differs and (kind == MODIFY or name in KEEP_THE_VALUE))
+        if len(names) > 1 or is_error(reply) or not is_local:
+            for key in names:
+                found.pop(key, None)
+        elif differs:
+            found[names[0]].update(FIELDS_OF[name](words_in(command)))
+    return found
+
+
+class PartialValues:
+    """See datastore.interface.PartialValues."""
+
+    def __init__(self, transactions: Transactions, keep_applying: Callable[[Iterable[bytes]], None]) -> None:
+        self._transactions = transactions
+        self.keep_applying = keep_applying
+
+    def read(self, fields: Mapping[bytes, Sequence[bytes]], now_ms: int) -> Job[list[Write]]:
+        writes: list[Write] = []
+        for name, own in fields.items():
+            database, key = split_name(name)
+            commands = yield from self._commands(database, key, own, now_ms)
+            writes += [(MODIFY, database, (name,), command, b"", 0) for command in commands]
+        return writes
+
+    def _commands(self, database: int, key: bytes, fields: Sequence[bytes], now_ms: int) -> Job[list[bytes]]:
+        """The deadlines are read last, so they show what has expired during the read."""
+        is_relative = self._transactions.is_redis_6
+        asked = [request(b"HMGET", key, *fields), request(CHECK, key, b"FIELDS", len(fields), *fields)] * bool(fields)
+        asked.append(request(b"PTTL" if is_relative else b"PEXPIRETIME", key))
+        replies = yield from self._transactions.one_by_one([(database, one) for one in asked], 2)
+        if any(map(is_error, replies)) or (end_ms := int(replies[-1][1:])) == MISSING:
+            return []
+        commands = []
+        values, ends = (parsed(replies[0]), elements_of(replies[1])) if fields else ((), ())
+        for field, value, end in zip(fields, values, ends, strict=True):
+            if (deadline_ms := int(end[1:])) == MISSING:
+                commands.append(request(b"HDEL", key, field))
+            else:
+                commands.append(request(b"HSET", key, field, value))
+                commands += [request(b"HPEXPIREAT", key, deadline_ms, b"FIELDS", 1, field)] * (deadline_ms > 0)
+        last = request(b"PERSIST", key) if end_ms < 0 else request(b"PEXPIREAT", key, end_ms + now_ms * is_relative)
+        return [*commands, last]
+
+    def with_deadline(self, last: Write, deadline_ms: int) -> Write | None:
+        words, at = words_in(last[COMMAND]), DEADLINE_AT.get(name_of(last), 0)
+        if not 0 < at < len(words) or (words[0] == b"EVAL" and words[1] != RESTORE_JOINED):
+            return None
+        return *last[:COMMAND], request(*words[:at], deadline_ms, *words[at + 1 :]), last[EXPECTED], last[DEADLINE]

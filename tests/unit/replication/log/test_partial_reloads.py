@@ -1,0 +1,36 @@
+"""A follower catches up although a large value expires sooner than it can travel."""
+
+import pytest
+
+from dynomite_mp.replication.log import partial_reloads
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.runs import ask, differences, send, settle, started
+from tests.sim.log.scripts import leader_first, stored
+
+VALUE = "x" * 200_000
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_renewed_value_is_not_reloaded_for_ever(monkeypatch, restarts):
+    def renew():
+        send(leader, (b"PEXPIRE", b"k", b"400"), "DC_QUORUM", lambda *_: None)
+        world.at(50_000, renew)
+
+    monkeypatch.setattr(partial_reloads, "PAGE_BYTES", 1000)
+    world = started(limits=Limits(part_bytes=1024))
+    leader, late, _ = leader_first(world)
+    assert ask(leader, "SET", "k", VALUE, "PX", 400, level="DC_QUORUM") == b"OK"
+    renew()
+    late.pause(True)
+    world.run(0.45)
+    world.local_bytes_per_s = 300_000
+    late.pause(False)
+    if restarts:
+        (replica,) = late.node.replicas.values()
+        assert world.run(10, lambda: replica.copy.partial.fields, every_us=0)
+        late.kill()
+        late.start()
+    world.run(6)
+    settle(world)
+    assert stored(late, "k") == VALUE.encode() and not differences(world)
+    assert 3 <= world.counts["log_reloaded_keys"] <= 5
