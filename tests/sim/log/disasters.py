@@ -308,10 +308,13 @@ class Disaster:
             self.last_steps.pop(0)()
         world.run(rng.choice((0.07, 0.1, 0.13, 0.3, 1.0)))
 
-    def _operate(self):
-        """Take the first choice that `recover` offers. All machines are running, so it names a leader."""
-        for shard in self.world.shards:  # all disks were new once, and a copy of the earlier cluster has returned
-            machines = [self.world.machines[one] for one in shard.members]
+    def _refounded(self):
+        """Return the shards that may have two logs, each with its machines."""
+        return [(shard, [self.world.machines[one] for one in shard.members]) for shard in self.world.shards]
+
+    def _empties_other_cluster(self):
+        """All disks were new once, and a copy of the earlier cluster has returned."""
+        for shard, machines in self._refounded():
             ids = [one.node.replicas[shard.name].copy.ballot.log_id for one in machines]
             if len(set(ids) - {0}) > 1 and "older_machine" in self.faults:
                 assert any("cluster" in one.node.replicas[shard.name].trouble for one in machines)
@@ -320,8 +323,12 @@ class Disaster:
                     self.switch_off(machine)
                     self.damage(machine, new_disk)
                     self.switch_on(machine)
-                self.ledger.excuse(lambda _: True)
-                return
+                self.ledger.excuse(lambda _, is_written=machines[0].datacenter == "dc1": is_written)
+                return True
+        return False
+
+    def _operate(self):
+        """Take the first choice that `recover` offers. All machines are running, so it names a leader."""
         for machine in self.world.machines.values():
             for name, replica in machine.node.replicas.items():
                 record = record_in(machine.store.keys.values.get(RESERVED + name.encode()))
@@ -407,7 +414,8 @@ class Disaster:
             world.run(0.3)
             if world.run(0.7, world.is_settled):
                 break
-            self._operate()
+            if not self._empties_other_cluster():
+                self._operate()
         else:
             self.problems.append(f"the replicas do not recover:\n{runs.described(world)}")
             return self

@@ -180,6 +180,13 @@ class MovingDisaster(Disaster):
         world.shards = world.map.layout.shards["dc1"]
         return list(world.machines.values())
 
+    def _refounded(self):
+        for shard in self._current_shards():
+            machines = self.world.replicas_of(shard)
+            replicas = [one.node and one.node.replicas.get(shard.name) for one in machines if one in self._unmapped]
+            if len(replicas) == len(machines) and all(replicas) and any("cluster" in one.trouble for one in replicas):
+                yield shard, machines
+
     def _operate(self):
         """Take the first choice that `recover` offers. Clients write in dc1, so other datacenters give way to it."""
         if any(status_of(one.mover)["last_copies"] for one in self.world.machines.values() if one.mover):
