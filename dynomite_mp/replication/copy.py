@@ -7,7 +7,7 @@ start or a wrong clock. A topology change (moves/transfer.py) reads from the sam
 
 A sync deletes nothing beforehand. It overwrites the receiver's keys with the source's, and then asks which of the
 receiver's keys the source is missing. That order is needed, because a write on a stale key can leave a value that the
-source does not have.
+source does not have. If the receiver's datastore fills up, it also asks about its keys once in between.
 
 Invariants:
 - values are applied exactly behind the entry at which they were read. So the receiver applies no entry while it waits
@@ -77,6 +77,8 @@ class Pass(NamedTuple):
     which: Keys = Keys.ALL
     bound: int = 0
     only_missing: bool = False
+    start: Cursor = 0
+    """Where it continues an interrupted pass."""
 
 
 FULL: Final = (Pass(), Pass(is_own=True, only_missing=True))
@@ -267,8 +269,18 @@ class Copier:
         self._env.send(self._source, self._shard.name, fetch._replace(epoch=self._log_info.epoch, after=after))
 
     def _advance(self, cursor: Cursor | None, page: Sequence[Write]) -> None:
-        self._place = (self._place[PASS] + 1, 0) if cursor is None else (self._place[PASS], cursor)
+        at, passes = self._place[PASS], self._passes
+        if cursor and not at and self._needs_room:
+            self._passes, cursor = (passes[0], FULL[-1], passes[0]._replace(start=cursor), *passes[1:]), None
+        start = next((one.start for one in self._passes[at + 1 :]), 0)
+        self._place = (at + 1, start) if cursor is None else (at, cursor)
         self._resize(page)
+
+    @property
+    def _needs_room(self) -> bool:
+        """Whether keys that the source has deleted may fill the datastore, and the sync has not looked for them."""
+        may_have_stale = tuple(self._passes) != FULL[:1] and not any(one.start for one in self._passes)
+        return self.goal is Goal.SYNC and may_have_stale and not self._copy.datastore.has_room
 
     def _resize(self, page: Sequence[Write]) -> None:
         """Adjust the page size. With a position, a page's keys are dirty while it is applied, and the record must have

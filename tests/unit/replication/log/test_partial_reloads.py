@@ -4,7 +4,7 @@ import pytest
 
 from dynomite_mp.replication.log import partial_reloads
 from dynomite_mp.replication.log.ports import Limits
-from tests.sim.log.runs import ask, differences, send, settle, started
+from tests.sim.log.runs import ask, differences, send, started
 from tests.sim.log.scripts import leader_first, stored
 
 VALUE = "x" * 200_000
@@ -31,6 +31,6 @@ def test_a_renewed_value_is_not_reloaded_for_ever(monkeypatch, restarts):
         late.kill()
         late.start()
     world.run(6)
-    settle(world)
-    assert stored(late, "k") == VALUE.encode() and not differences(world)
+    assert world.run(5, lambda: all(late.readable.values()) and not differences(world))
+    assert stored(late, "k") == VALUE.encode()
     assert 3 <= world.counts["log_reloaded_keys"] <= 5
