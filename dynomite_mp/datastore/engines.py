@@ -17,7 +17,8 @@ class EngineRow(NamedTuple):
 
 
 DAMAGED_EXIT_CODE: Final = 65  # of the disk store; EX_DATAERR
-_OF_TABLES: Final = ("Corruption", "No such file or directory", ".ldb: Invalid argument")  # a table is cut
+_OF_TABLES: Final = ("Corruption", "No such file or directory", "Input/output error", ".ldb: Invalid argument")
+"""The last one comes from a table that is cut."""
 _OF_LMDB: Final = (
     "MDB_CORRUPTED", "MDB_INVALID", "MDB_PAGE_NOTFOUND", "MDB_CURSOR_FULL", "MDB_VERSION_MISMATCH", "MDB_INCOMPATIBLE",
     "LMDB data format", "MemoryError: /",
