@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from tests.sim.log import power_cuts, wrong_clocks
+from tests.sim.log import foundings, power_cuts, wrong_clocks
 from tests.sim.log.disasters import problems_of
 from tests.sim.log.mutants import RECOVERY_MUTANTS
 
@@ -40,6 +40,10 @@ def test_a_mutant_without_one_rule_of_recovery_is_caught(name):
 
 def test_a_majority_that_was_declared_lost_returns_with_old_disks_after_a_partition():
     assert not problems_of(2463)
+
+
+def test_no_fault_during_the_first_start_deletes_keys_from_before_the_log():
+    assert {seed: problems for seed in range(120, 180) if (problems := foundings.problems_of(seed))} == {}
 
 
 def test_no_power_failure_silently_deletes_a_renewed_key_that_a_datastore_has():

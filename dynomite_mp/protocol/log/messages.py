@@ -216,6 +216,8 @@ class Status(NamedTuple):
     """It has no leader, and could apply the entries of another replica's log."""
     likely: Position = START
     """With dirty keys: nothing shows that a value is wrong up to here."""
+    may_miss_prior_keys: bool = False
+    """It has prior keys, which may be far fewer than the leader's. Fan-out keeps them nearly equal, so it is exempt."""
 
     @property
     def soundness(self) -> tuple[Position, Position]:

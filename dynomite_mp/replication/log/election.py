@@ -10,6 +10,9 @@ With two racks either replica has every committed entry by itself.
 Every other election waits for all replicas that no operator has declared lost, because an absent one may have the only
 copy. That includes the first election: two new disks look like a first start.
 
+No entry has the keys that the first leader had before the log, so positions say nothing about them. A replica has every
+committed write only if it has also copied those keys.
+
 An old leader is fenced by the epoch: replicas that have voted refuse its entries, so it can commit nothing more.
 """
 
@@ -21,6 +24,8 @@ from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Role, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
+PRIOR_KEYS: Final = 0, 1
+"""The position of those keys. An empty replica acknowledges it with its vote, so that no empty replica covers it."""
 FENCE_EPOCHS: Final = 1024
 LONG_SKIPS_END: Final = 1 << 21  # a position has 24 bits for the epoch
 LONG_SKIPS_LEFT: Final = 8  # a skip leaves room for at least so many of its size, itself included
@@ -42,8 +47,8 @@ def verdict(
         return Verdict.NO
     are_all = not awaited(shard, voters, decision)
     if all(map(is_new, voters.values())):
-        has_data = any(status.contents == Contents.UNKNOWN for status in voters.values())
-        holders = [one for one, status in voters.items() if status.contents == Contents.UNKNOWN or not has_data]
+        has_data = any(map(has_unlogged_keys, voters.values()))
+        holders = [one for one, status in voters.items() if has_unlogged_keys(status) or not has_data]
         first_choice = next((one for one in preferred if one in holders and voters[one].can_lead), candidate)
         is_best = candidate in holders and candidate == first_choice
         have_voted = not has_data and _has_all(shard, own, voters)  # they have voted in a first election before
@@ -117,7 +122,13 @@ def current_decision(
 
 
 def is_new(status: Status) -> bool:
-    return not (status.log_id or status.remains) and status.position == START and status.acknowledged in (None, START)
+    has_position = status.position > START or (status.acknowledged or START) > PRIOR_KEYS
+    return not (status.log_id or status.remains or has_position)
+
+
+def has_unlogged_keys(status: Status) -> bool:
+    """Return whether it has keys from before the log, which no leader has merged."""
+    return status.contents == Contents.UNKNOWN or (status.has_prior_keys and status.contents < Contents.LOST)
 
 
 def is_detached(status: Status) -> bool:
@@ -158,7 +169,7 @@ def has_wrong_writes(status: Status) -> bool:
 
 
 def _has_all(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
-    return own.contents <= Contents.AHEAD and covers_commits(shard, own, voters)
+    return own.contents <= Contents.AHEAD and not own.may_miss_prior_keys and covers_commits(shard, own, voters)
 
 
 def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> bool:
@@ -166,6 +177,7 @@ def covers_commits(shard: Shard, own: Status, voters: Mapping[str, Status]) -> b
     return (
         len(voters) >= shard.majority
         and covered > len(shard.members) - shard.majority
+        and not (own.position == START and any(one.acknowledged == PRIOR_KEYS for one in voters.values()))
         and all(one.commit <= own.position for one in voters.values())  # it may be an older copy of a whole node
     )
 
@@ -196,7 +208,7 @@ def newer(own: Status, voters: Mapping[str, Status]) -> list[str]:
 def _holding(status: Status) -> tuple[object, ...]:
     """Rank a replica by its data. A replica with dirty keys ranks by its other keys, and above keys of unknown age."""
     verified = START if status.remains else max(status.position, status.reach)
-    has_keys = status.remains, status.contents == Contents.UNKNOWN
+    has_keys = status.remains, has_unlogged_keys(status) if verified == START else not status.may_miss_prior_keys
     is_empty = status.contents == Contents.LOST and not status.remains  # a cache continues its log; see rebase.py
     logged = max(status.commit, status.acknowledged or START) if is_empty else START
     unmerged = -1 if has_wrong_writes(status) and verified > START else status.unmerged  # a merge corrects those

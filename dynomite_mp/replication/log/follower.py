@@ -9,7 +9,8 @@ copies only the changed keys if the replica's position is on the leader's histor
 
 Prior keys are those that predate the log. A replica with such keys follows from the first entry, so that the shard has
 a majority at once. Meanwhile it hands its keys to the leader, and then takes the leader's values. It serves no reads
-until that is done.
+until that is done. Its keys become prior keys again if a later leader may be missing them: that one has another base,
+or not the entries of the merge. A sync or a reload would delete them, so both wait for the hand-over.
 """
 
 import logging
@@ -19,7 +20,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Job
 from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry, entry_of
-from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Keys, LogInfo, Remains, Replies
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Held, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.dirty_winner import set_aside_deleted, set_aside_recreated
@@ -116,7 +117,7 @@ class Follower:
         self._round, self._commit = max(self._round, append.round), max(self._commit, append.commit)
         self._keep_from = append.keep_from
 
-    def on_replies(self, message: Replies) -> None:
+    def on_replies(self, message: Replies | Held) -> None:
         if self._hand_over is not None:
             self._hand_over.on_replies(message)
 
@@ -196,7 +197,7 @@ class Follower:
         self._copier.stop()
         if goal is Goal.MERGE:
             log.info("shard %s: this replica's keys are merged with the leader's", self._name)
-            copy.promise(has_prior_keys=False)
+            copy.promise(has_prior_keys=False, merged_through=copy.log.last)
         elif goal is Goal.EVICTED:
             log.info("shard %s: the keys that it may have evicted are reloaded", self._name)
             copy.promise(may_have_evicted=False)
@@ -230,10 +231,14 @@ class Follower:
         if job := self._lost_writes.before_following(log_info, hands_over=not self._has_skipped):
             return job
         copy.log.drop_detached()
+        if not self._has_handed_over and self._may_have_prior_keys(log_info, fork):
+            copy.promise(has_prior_keys=True)
+            self._copier.stop()
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
-        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.has_prior_keys and needs_sync)
+        may_delete = needs_sync or fork < copy.log.last or bool(copy.dirty)
+        has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.has_prior_keys and may_delete)
         if (has_own or has_lost_entries(copy, fork)) and not self._has_handed_over:
             if self._hand_over is None:
                 self._hand_over = HandOver(self._env, self._shard, copy, self.leader, log_info, fork)
@@ -254,6 +259,13 @@ class Follower:
             return self._roll_back(fork)
         passes = [Pass(False, Keys.CHANGED, fork)] if is_listed else FULL[: 1 + self._has_keys]
         return self._begin_sync(log_info, passes)
+
+    def _may_have_prior_keys(self, log_info: LogInfo, fork: int) -> bool:
+        """If the leader's history does not reach back, a hand-over would bring deleted keys back."""
+        ballot = self._copy.ballot
+        known_after = log_info.first - 1 if log_info.known_after is None else log_info.known_after
+        is_undone = known_after <= max(fork, FIRST_BEHIND_KEYS - 1) and fork < ballot.merged_through
+        return is_undone or ballot.base not in (0, log_info.base)
 
     def _look_for_keys(self) -> Job[None]:
         self._has_keys = yield from self._copy.has_keys()
@@ -331,7 +343,8 @@ class Follower:
         else:
             copy.log.reset(log_info.terms, log_info.last)
         self._lower_unmerged(copy.log.last)
-        copy.promise(base=log_info.base, has_prior_keys=False)
+        merged_through = log_info.last if copy.ballot.has_prior_keys else copy.ballot.merged_through
+        copy.promise(base=log_info.base, has_prior_keys=False, merged_through=merged_through)
         copy.mark_dirty([FUNCTIONS, *dirty], copy.log.last + 1)
         self._copier.start(Goal.SYNC, passes)
         self._start(log_info)

@@ -57,6 +57,7 @@ from dynomite_mp.protocol.log.messages import (
     MERGE_OPERATIONS,
     VALUES,
     Contents,
+    Held,
     LogInfo,
     Remains,
     Replies,
@@ -224,10 +225,10 @@ class HandOver:
         yield from set_aside_prior(self._env, self._copy, entries, self._at_leader_too)
         self._at_leader_too.update(*(entry.present for entry in entries))
 
-    def on_replies(self, message: Replies) -> None:
+    def on_replies(self, message: Replies | Held) -> None:
         for stream in (self._entries, self._values):
             if stream.origin == message.origin and stream.term == message.term:
-                stream.on_replies(message)
+                stream.on_held(message) if isinstance(message, Held) else stream.on_replies(message)
 
     def tick(self) -> None:
         for stream in (self._entries, self._values):

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import BeforeMany, DatastoreTrouble, Job
 from dynomite_mp.datastore.work import resume
-from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Replies, Requests
+from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Held, Replies, Requests
 from dynomite_mp.replication.log.environment import LARGE_BYTES, Environment
 from dynomite_mp.replication.log.follower import Follower
 from dynomite_mp.replication.log.leader import Leader
@@ -71,7 +71,7 @@ class Jobs:
             if kind is Requests:
                 if leader is not None:
                     leader.on_requests(sender, message)
-            elif kind is Replies:
+            elif kind is Replies or kind is Held:
                 if follower is not None and self._is_member(sender):
                     follower.on_replies(message)
             elif (kind is not Ack and kind is not Append) or message.epoch != self.copy.ballot.epoch:

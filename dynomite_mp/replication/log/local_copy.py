@@ -30,6 +30,7 @@ from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.log.checked_records import CHECKSUM_BYTES, CONFIRMS, UNCHECKED, unconfirmed_names
 from dynomite_mp.replication.log.checkpointed_overwrites import Overwritten, last_of_each_key
 from dynomite_mp.replication.log.checksums import sealed, unsealed
+from dynomite_mp.replication.log.election import PRIOR_KEYS
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED, EntryLog, may_write_any_key, overwrites_in
 from dynomite_mp.replication.log.expired_keys import joined_doubts
 from dynomite_mp.replication.log.later_logs import LaterLogs
@@ -304,8 +305,8 @@ class LocalCopy:
             self.contents, self.dirty, self.origins = Contents(record.contents), record.dirty, record.origins
             self._remains, self.ahead = Remains(record.remains), record.ahead
             self.missing = MissingValues(record.missing)
-            if not self.ballot.log_id and record.base is not None and record.base > 0:  # the ballot may be lost
-                self.promise(base=self.ballot.base or record.base)
+            if record.base and not (self.ballot.base or self.ballot.merged_through):  # the ballot may be lost
+                self.promise(base=max(record.base, 0), has_prior_keys=self.ballot.has_prior_keys or record.base < 0)
             self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
             self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
             jump_ms = 0 if record.jump_ms == self.ballot.clock_ms else self.ballot.clock_ms
@@ -346,7 +347,7 @@ class LocalCopy:
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_any_keys()
-        if has_keys and not (may_be_own and (self.log.last or self.ballot.floor > START)):
+        if has_keys and not (may_be_own and (self.log.last or self.ballot.floor > PRIOR_KEYS)):
             self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
         elif has_keys or self.log.last:
             log.warning("shard %s: the datastore has lost its keys or its position; it needs a full sync", self.name)

@@ -182,7 +182,6 @@ class LogNode:
         elif type(message) is Held:
             for coordinator in self._by_name.get(shard, ()):
                 coordinator.on_held(sender, message)
-            return
         if (replica := self.replicas.get(shard)) is not None and (not self._is_frozen or type(message) is Decide):
             replica.on_message(sender, message)
 

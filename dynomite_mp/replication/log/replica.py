@@ -41,6 +41,7 @@ from dynomite_mp.replication.log import expired_keys
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis, diagnose
 from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values, set_aside_spoiled
 from dynomite_mp.replication.log.election import (
+    PRIOR_KEYS,
     Verdict,
     awaited,
     best,
@@ -50,6 +51,7 @@ from dynomite_mp.replication.log.election import (
     decisions_in,
     fencing_epoch,
     has_only_whole_log,
+    has_unlogged_keys,
     has_wrong_writes,
     highest_commit,
     is_new,
@@ -145,7 +147,7 @@ class Replica(Jobs):
             handicap=self._handicap, decision=ballot.decision if ballot.decision.serial else (),
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
-            likely=copy.likely,
+            likely=copy.likely, may_miss_prior_keys=ballot.has_prior_keys and self._needs_founder,
         )  # fmt: skip
         if self._is_open and not self._leader:
             whole = copy.log.detached or copy.log
@@ -167,6 +169,10 @@ class Replica(Jobs):
             may_repeat=role.may_repeat,
             terms=copy.log.last_terms(role.term),
         )
+
+    @property
+    def _needs_founder(self) -> bool:
+        return not (self._env.limits.has_prior_keys or self._env.limits.is_cache)
 
     @property
     def may_be_foreign(self) -> bool:
@@ -462,10 +468,18 @@ class Replica(Jobs):
             return
         if request.epoch > ballot.epoch or (request.epoch == ballot.epoch and ballot.voted_for in ("", sender)):
             self._enter(request.epoch, sender, is_member=True, remembers=ballot.remembers or self._is_first_election())
-            if request.position == START and self.copy.contents is Contents.UNKNOWN:
-                self.copy.promise(has_prior_keys=True)
+            if request.position == START:
+                self._note_prior_keys()
             self._note_empty_start(request.position)
             self._env.send(sender, self.shard.name, Vote(request.epoch, self.status()))
+
+    def _note_prior_keys(self) -> None:
+        """Take note of the keys from before the log, with a vote for a candidate that has no position."""
+        copy = self.copy
+        if copy.contents is Contents.UNKNOWN:
+            copy.promise(has_prior_keys=True)
+        elif not copy.ballot.has_prior_keys and any(map(has_unlogged_keys, self.statuses().values())):
+            copy.promise(floor=max(copy.ballot.floor, PRIOR_KEYS))
 
     def _note_empty_start(self, candidate: Position) -> None:
         """Take note if the shard is about to start empty. The datastores may only have started with the wrong files.
@@ -884,6 +898,8 @@ class Replica(Jobs):
     def _stand(self, epoch: int, is_fencing: bool) -> None:
         remembers = self.copy.ballot.remembers or self._is_first_election()
         self._enter(epoch, self._env.me, is_member=True, remembers=remembers)
+        if self.copy.position == START:
+            self._note_prior_keys()
         end_ms = self._election.now_ms + (2 + self._host.nonce() % 100 / 50) * self._election.period_ms
         self._campaign, self._may_stand_ms = Campaign(is_fencing, end_ms), None
         self._ask_for_votes(self._campaign)
@@ -913,7 +929,7 @@ class Replica(Jobs):
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 end = max(own.logged, self.copy.ballot.floor if self.copy.has_position else START)  # of a dropped log
                 commit = highest_commit(self.shard, {**votes, me: own._replace(logged=end)})
-                is_behind = commit > max(own.position, own.reach) or own.may_predate_shard
+                is_behind = commit > max(own.position, own.reach, PRIOR_KEYS) or own.may_predate_shard
                 is_behind |= own.remains == Remains.PART or bool(own.remains and own.unmerged)  # it could not replay
                 has_better = any(one.position > own.position or one.soundness > own.soundness for one in votes.values())
                 is_behind |= own.is_dirty and has_better and not successor  # it replaces that replica's values
@@ -926,6 +942,7 @@ class Replica(Jobs):
             holders = (one for one in self.statuses().values() if one.handicap < Handicap.EXPIRED_EARLY)
             if self._would_log_expiries and not successor and any(one.position[SEQ] for one in holders):
                 self.copy.promise(has_lost_writes=True)
+            self._note_new_base(own, votes)
             if self._has_lost_all(own):
                 log.error("shard %s: all replicas have lost their keys, so it starts empty", self.shard.name)
                 if outcome is not Verdict.UNCLEAN:
@@ -945,6 +962,18 @@ class Replica(Jobs):
             self._campaign = None
         elif self._env.now_ms >= campaign.asked_ms + self._env.heartbeat_ms / 2:
             self._ask_for_votes(campaign)
+
+    def _note_new_base(self, own: Status, votes: dict[str, Status]) -> None:
+        """Deal with a winner that has no position, in a log that began with keys.
+
+        All datastores may have returned to their keys from before the log. So those are merged again, unless an
+        operator has chosen among them, or another datacenter replaces them."""
+        env, ballot = self._env, self.copy.ballot
+        if ballot.base and not (self.copy.has_position or env.remote or ballot.decision.leader):
+            self.copy.promise(has_prior_keys=True)
+        is_empty = own.position == START and not (own.is_dirty or own.remains or has_unlogged_keys(own))
+        if is_empty and not env.limits.is_cache and PRIOR_KEYS in (one.acknowledged for one in (own, *votes.values())):
+            self.copy.promise(has_lost_writes=True)
 
     def _has_lost_all(self, own: Status) -> bool:
         """Return whether an election's winner has lost all its data. A log that a change of the topology has prepared

@@ -109,7 +109,7 @@ class Ballot:
     unmerged_origin: int = 0
     """The origin under which those entries are handed to a leader; 0: the next hand-over chooses one."""
     base: int = 0
-    """Changes when a replica is elected with unmerged prior keys. A follower with another base merges again."""
+    """Names the keys that no entry has; 0: none. It changes when a replica is elected with unmerged prior keys."""
     decision: Decision = Decision()  # noqa: RUF009  # it is immutable
     has_lost_writes: bool = False
     """It or its leader was elected without writes that were known to be committed, and no operator has taken note."""
@@ -130,6 +130,8 @@ class Ballot:
     """The log's last entry when its files were found to be copies. The original may have handed over all up to it."""
     misses_functions: bool = False
     """Its datastore has refused the function libraries of a sync. A dirty key would keep the replica from serving."""
+    merged_through: int = 0
+    """Its leader had its prior keys from this entry on."""
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
         """Return whether the log has begun anew without the keys of this record, so that a sync would delete the last

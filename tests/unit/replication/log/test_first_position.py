@@ -54,7 +54,7 @@ def test_quorum_writes_go_on_while_the_replicas_merge_their_keys(seed):
 @pytest.mark.parametrize("place", range(2), ids=["leader", "follower"])
 @pytest.mark.parametrize("seed", range(2))
 def test_no_key_is_lost_when_a_replica_is_killed_before_the_keys_are_merged(seed, place):
-    world = World(seed, 3)
+    world = World(seed, 3, limits=Limits(has_prior_keys=not place))  # only after fan-out do they replace the leader
     for machine in filled(world):
         store(machine, "SET", machine.member, "own")
     world.start()
@@ -166,3 +166,39 @@ def test_a_list_that_the_leader_has_emptied_does_not_return_from_a_replica_with_
     settle(world)
     assert differences(world) == []
     assert [ask(second, "LPOP", key) for key in ("z in the log", "z before", "z kept")] == [None, None, b"a"]
+
+
+@pytest.mark.parametrize("others", [0, 3], ids=["empty", "few keys"])
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_shard_waits_for_the_only_replica_with_the_first_leaders_keys(others, is_lost):
+    world = World(0, 3)
+    founder, *followers = world.machines.values()
+    for machine in world.machines.values():
+        for number in range(KEYS if machine is founder else others):
+            store(machine, "SET", f"k{number}", 5)
+    world.limits = Limits(preferred=[founder.member])
+    world.start()
+    assert world.run(5, lambda: world.counts["log_synced_keys"], every_us=0)
+    founder.kill()
+    world.run(3)
+    assert world.leader_of(world.shards[0]) is None
+    assert replica_of(followers[0]).diagnosis().waits_for == [founder.member]
+    if is_lost:
+        replica_of(followers[0]).force_election()
+        assert world.run(5, lambda: world.leader_of(world.shards[0]))
+    founder.start()
+    settle(world)
+    assert not differences(world) and len(world.contents(world.shards[0])[founder.member]) == KEYS
+
+
+def test_a_hand_over_repeats_a_page_that_the_network_has_lost():
+    world = World(0, 3)
+    filled(world)
+    world.start()
+    leader, follower, _ = leader_first_soon(world)
+    assert world.run(5, lambda: replica_of(follower).copy.log.last > 3, every_us=0)
+    world.cut.add((follower.member, leader.member))
+    world.run(0.05)
+    world.cut.clear()
+    settle(world)
+    assert not differences(world) and world.counts["log_elections"] == 1

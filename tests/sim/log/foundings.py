@@ -1,0 +1,96 @@
+"""The faults of disasters.py during the first start of a log, whose replicas already have keys.
+
+No entry has the first leader's keys, and no client writes them. A run asserts that the cluster keeps each such key that
+no fault has destroyed in all datastores, unless a node has saved it or an operator has given it up.
+"""
+
+import traceback
+from random import Random
+
+from dynomite_mp.protocol.log.entries import COMMAND
+
+from . import runs
+from .damages import DAMAGES, empty_datastore
+from .disasters import LINKS, SETTLE_S, Disaster
+
+FAULTS = (*LINKS, *DAMAGES)
+
+
+class Founding(Disaster):
+    def __init__(self, seed, faults=FAULTS):
+        super().__init__(seed, faults)
+        rng, world = Random(f"founding {seed}"), self.world
+        self._owed, self._rounds = set(), rng.choice((1, 1, 2, 3))
+        for shard in world.shards:
+            sizes = [60, *rng.choices((0, 0, 5, 60), k=len(shard.members) - 1)]
+            for member, size in zip(rng.sample(shard.members, len(sizes)), sizes, strict=True):
+                self.note(member, "has", size)
+                for key in filter(world.keys_in(shard), (f"<{member} {one}>".encode() for one in range(size))):
+                    world.machines[member].store.execute([b"SET", key, key], 0)
+                    self.ledger.keep(key, key)
+                    self._owed.add(key)
+
+    def _held(self):
+        return set().union(*(one.store.keys.values for one in self.world.machines.values()))
+
+    def damage(self, machine, change):
+        before = self._held()
+        super().damage(machine, change)
+        self._owed -= before - self._held()
+
+    def _lead_up(self):
+        """A first start takes only milliseconds here, so the copies and the faults closely follow an election."""
+        world, elections = self.world, self.world.counts["log_elections"]
+        world.run(0.5, lambda: world.counts["log_elections"] > elections, every_us=0)
+        world.run(self.rng.expovariate(100))
+        for machine in world.machines.values() if self.rng.random() < 0.6 else ():
+            self.copies[machine].append((machine.store.snapshot(), machine.files()))
+        for _ in range(3):
+            world.at(self.rng.randrange(10_000), self._write_once)
+        world.run(self.rng.expovariate(100))
+        return list(world.machines.values())
+
+    def _operate(self):
+        for machine in self.world.machines.values():
+            if any("FLUSHALL" in replica.trouble for replica in machine.node.replicas.values()):
+                self.note("the operator imports and empties", machine.member)
+                self._owed.difference_update(machine.store.keys.values)
+                self.switch_off(machine)
+                self.damage(machine, empty_datastore)
+                self.switch_on(machine)
+                return
+        super()._operate()
+
+    def _saved(self):
+        files = (own for one in self.world.machines.values() for own in one.lost_writes.values())
+        set_aside = (one[1] for one in self.world.counts if one[0].startswith("set aside"))
+        return b"".join([*set_aside, *(write[COMMAND] for own in files for write in own)])
+
+    def go(self):
+        world = self.world
+        for machine in world.machines.values():
+            self.copies[machine].append((machine.store.snapshot(), {}))
+        world.start()
+        for _ in range(self._rounds):
+            self._round()
+        for _ in range(SETTLE_S):
+            if world.run(1, world.is_settled):
+                break
+            if not self._empties_other_cluster():
+                self._operate()
+        runs.settle(world)
+        self.problems += runs.differences(world)
+        saved = self._saved()
+        lost = sorted(key for key in self._owed - self._held() if key not in saved)
+        if lost and not self._has_chosen_leader:
+            self.problems.append(f"{len(lost)} keys from before the log are lost, such as {lost[0]}")
+        return self
+
+
+def problems_of(seed):
+    run = Founding(seed)
+    try:
+        run.go()
+    except Exception:  # an invariant of the product
+        run.problems.append(traceback.format_exc(-3))
+    return [*run.problems[:3], *run.events] if run.problems else []
