@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Decision, Handicap, Remains, Role, Status, known
 from dynomite_mp.replication.log.shards import Shard
 
-PRIOR_KEYS: Final = 0, 1
+PRIOR_KEYS: Final = 0, 2  # (0, 1) is origins.MISSED_SWITCH
 """The position of those keys. An empty replica acknowledges it with its vote, so that no empty replica covers it."""
 FENCE_EPOCHS: Final = 1024
 LONG_SKIPS_END: Final = 1 << 21  # a position has 24 bits for the epoch
@@ -122,7 +122,7 @@ def current_decision(
 
 
 def is_new(status: Status) -> bool:
-    has_position = status.position > START or (status.acknowledged or START) > PRIOR_KEYS
+    has_position = status.position > START or status.acknowledged not in (None, START, PRIOR_KEYS)
     return not (status.log_id or status.remains or has_position)
 
 

@@ -479,7 +479,7 @@ class Replica(Jobs):
         if copy.contents is Contents.UNKNOWN:
             copy.promise(has_prior_keys=True)
         elif not copy.ballot.has_prior_keys and any(map(has_unlogged_keys, self.statuses().values())):
-            copy.promise(floor=max(copy.ballot.floor, PRIOR_KEYS))
+            copy.promise(floor=PRIOR_KEYS if copy.ballot.floor == START else copy.ballot.floor)
 
     def _note_empty_start(self, candidate: Position) -> None:
         """Take note if the shard is about to start empty. The datastores may only have started with the wrong files.
@@ -929,7 +929,7 @@ class Replica(Jobs):
                 log.error("shard %s: unclean election; writes that were acknowledged may be lost", self.shard.name)
                 end = max(own.logged, self.copy.ballot.floor if self.copy.has_position else START)  # of a dropped log
                 commit = highest_commit(self.shard, {**votes, me: own._replace(logged=end)})
-                is_behind = commit > max(own.position, own.reach, PRIOR_KEYS) or own.may_predate_shard
+                is_behind = (commit > max(own.position, own.reach) and commit != PRIOR_KEYS) or own.may_predate_shard
                 is_behind |= own.remains == Remains.PART or bool(own.remains and own.unmerged)  # it could not replay
                 has_better = any(one.position > own.position or one.soundness > own.soundness for one in votes.values())
                 is_behind |= own.is_dirty and has_better and not successor  # it replaces that replica's values
