@@ -10,6 +10,8 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from dynomite_mp.protocol.log.catch_up import RemoteFetch as RemoteFetch
+from dynomite_mp.protocol.log.catch_up import RemoteValues as RemoteValues
 from dynomite_mp.protocol.log.entries import START, Position, Write
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 
@@ -437,41 +439,6 @@ class Busy(NamedTuple):
     """The sender is about to handle a large value or transaction, and may send no heartbeat for so long."""
 
     for_ms: float
-
-
-class RemoteFetch(NamedTuple):
-    """Asks the leader of another datacenter for the pages of a catch-up."""
-
-    term: int
-    place: int
-    scan: int
-    """A random number."""
-    until: int
-    """The source may send the pages below this index."""
-    which: int
-    cursor: int | bytes
-    have: dict[int, int]
-    """Keys count as changed if they have a write that this vector is missing."""
-    keys: Sequence[bytes] = ()
-    """In place of a scan: those of them that do not exist are wanted."""
-    is_credit: bool = False
-    """It only raises `until`."""
-    is_portable: bool = False
-    """The receiver's datastore cannot read the source's DUMPs."""
-
-
-class RemoteValues(NamedTuple):
-    scan: int
-    number: int
-    cursor: int | bytes | None
-    seen: dict[int, int]
-    """The source's vector when it read the page."""
-    floor: dict[int, int]
-    """The source does not know the keys of the writes of this vector."""
-    clock: int
-    moves: dict[int, int]  # of homes; also the times of flushes
-    rows: Sequence[tuple[bytes, Sequence[Write], bytes]]
-    """Each key with its whole value and its packed marks."""
 
 
 class FetchEntries(NamedTuple):
