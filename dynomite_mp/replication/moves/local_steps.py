@@ -153,7 +153,7 @@ class LocalSteps:
             self._job, self._is_connected = None, False
             self._host.connect(False)
 
-    def note_missed_switch(self, after: ClusterMap, me: str) -> bool:
+    def note_missed_switch(self, after: ClusterMap, me: str, *, was_paused: bool) -> bool:
         """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
         may have acknowledged writes since the switch that are to be saved. Raise OSError."""
         is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
@@ -165,6 +165,7 @@ class LocalSteps:
             if disk.load("ballot") is None:
                 disk.save("ballot", next_logs.missed_ballot(), sync=True)
         has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
+        has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in self._replicas)
         return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:

@@ -123,6 +123,8 @@ class OldWrites:
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
+        if self._has_gap or self._whole or self._file.last:
+            yield from self._forget_prepared()
         if self._has_gap:
             yield from self._set_aside_all()
         origin = _origin_of(self._host.nonce())
@@ -144,6 +146,14 @@ class OldWrites:
                         else:
                             self._add_unexecuted(blind)
                 yield from self._store.pause()
+
+    def _forget_prepared(self) -> Job[None]:
+        """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
+        its keys have changed since."""
+        records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
+        names = (shard.name for shard in self._map.layout.shards[self._datacenter])
+        if prepared := [name for name in names if (record := records.get(name)) and record.seq == 1]:
+            yield self._host.forget(prepared)
 
     def _add_unexecuted(self, blind: Operation) -> None:
         """Keep the overwrites of an outbox that are later than the switch and than their keys' values."""

@@ -15,8 +15,8 @@ KEYS, LARGE_BYTES = 100, 2_000_000
 SMALL = Limits(recent_bytes=500, part_bytes=1024)
 
 
-def filled(limits=SMALL):
-    world = MovingWorld(1, 3, limits=limits)
+def filled(limits=SMALL, remote=()):
+    world = MovingWorld(1, 3, limits=limits, remote=remote)
     world.start()
     assert world.run(10, world.is_settled), described(world)
     for number in range(KEYS):
@@ -189,3 +189,22 @@ def test_a_new_disk_sets_aside_the_writes_that_it_has_answered_before_it_knew_th
     assert world.run(60, world.is_settled), described(world)
     assert any(name[0].startswith("set aside") and b"precious" in name[1] for name in world.counts)
     assert world.misplaced() == []
+
+
+@pytest.mark.parametrize("remote", [(), ((1, 1),)])
+def test_a_prepared_position_is_void_if_its_node_has_lost_the_map_and_taken_writes(remote):
+    world = filled(remote=remote)
+    machine = world.members[1]
+    world.change(add=[("dc1", "r0")], rate=0)
+    assert world.run(20, lambda: world.map.generation, every_us=0)
+    machine.kill()
+    machine.disks, machine.stored = {}, Stored()
+    heal = runs.partition(world, [machine.name], [one.name for one in world.members if one is not machine])
+    machine.start()
+    world.run(2)
+    assert runs.ask(machine, "RPUSH", "new", "precious") == 1
+    heal()
+    world.run(3)
+    assert world.run(60, world.is_settled), described(world)
+    assert {b"new" in keys for keys in world.contents(None).values()} == {bool(remote)}
+    assert remote or any(name[0].startswith("set aside") and b"precious" in name[1] for name in world.counts)
