@@ -78,6 +78,7 @@ class Founding(Disaster):
                 break
             if not self._empties_other_cluster():
                 self._operate()
+        world.run(1)  # an isolated leader that is still merging looks settled
         runs.settle(world)
         self.problems += runs.differences(world)
         saved = self._saved()
