@@ -254,8 +254,8 @@ class Copier:
         if self.is_scanning or not self._env.peers.is_current(self._source):  # during a scan, any part may be stale
             partial.forget()
         elif partial.fields:
-            fields = partial.to_ask(keys)
-            keys = keys if fields else [key for key in keys if key not in partial.fields]
+            fields = partial.to_ask([key for key in keys if key in self._copy.dirty])
+            keys = list(fields) or [key for key in keys if key not in partial.fields]
         fetch = Fetch(
             0, self._env.host.nonce(), keys, cursor, self._pager.page_keys, self._pager.is_portable, 0,
             self._scan, scan.which, scan.bound, skip, scan.only_missing, fields or None,

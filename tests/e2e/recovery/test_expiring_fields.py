@@ -174,15 +174,18 @@ def test_a_late_follower_reloads_only_the_fields_that_have_expired(redis_8):
         (leader, late, _), deadline_s = leader_first(stage.cluster), int(time.time()) + 4
         leader.call("HSET", "h", "a", 1, "b", 2, "c", 3, "d", 4)
         leader.call("PEXPIREAT", "h", LATER_MS)
+        leader.call("SET", "whole", 1, "EXAT", deadline_s)
         leader.call("HEXPIREAT", "h", deadline_s, "FIELDS", 3, *"abc")
         wait_for(lambda: stored(late, "HEXPIRETIME", "h", "FIELDS", 1, "a") == [deadline_s], 30, "the deadlines")
         os.kill(pid := late.pid_of("io[0]"), signal.SIGSTOP)
         try:
             assert [leader.call(*command.split()) for command in LATE_WRITES] == [2, [1], [1], 4]
+            assert leader.call("PERSIST", "whole") == 1
             wait_for(lambda: time.time() > deadline_s + 0.1, 30, "the deadline")
         finally:
             os.kill(pid, signal.SIGCONT)
         wait_for(lambda: stored(late, "HMGET", "h", *"abcd") == [b"2", b"2", None, b"4"], 30, "the reload")
         assert stored(late, "HPEXPIRETIME", "h", "FIELDS", 2, *"ab") == [-1, LATER_MS]
         assert stored(late, "PEXPIRETIME", "h") == LATER_MS
+        wait_for(lambda: stored(late, "GET", "whole"), 30, "the other reload")
         assert b"cmdstat_restore" not in stored(late, "INFO", "commandstats")
