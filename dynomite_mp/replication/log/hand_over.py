@@ -400,6 +400,8 @@ class HandOver:
         is_wanted = bool(self._wanted)
         if self._is_following:  # each page is a merge of its own, so the leader keeps only a few entries in memory
             self._source, self._fork = self._env.host.nonce(), self._copy.clean
+        elif not is_wanted and self._copy.ballot.has_prior_keys and self._copy.clean < self._fork:
+            self._source, self._fork = self._env.host.nonce(), self._copy.clean  # the keys may be older than the log
         is_portable = self._needs_commands if is_wanted else bool(self._refused)
         if not (is_wanted or is_portable or self._listed):
             assert self._cursor is not None

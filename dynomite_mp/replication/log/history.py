@@ -398,7 +398,7 @@ class Merge:
             return False
         return True
 
-    def winning(self, writes: Sequence[Write], timestamps: dict[bytes, int]) -> list[Write]:
+    def winning(self, writes: Sequence[Write], timestamps: Mapping[bytes, int]) -> list[Write]:
         """Return the other side's whole values that win. A value without a timestamp is older than every write."""
         losing = {key for key, timestamp in timestamps.items() if not self._conflicts_of(key).merge_value(timestamp)}
         values = {write[KEYS][0]: write for write in writes}
@@ -415,10 +415,13 @@ class Merge:
         row = None if self.is_complete or self._outlives_flush(key) else self._copy.log.changes.get([key]).get(key)
         return row if row and row.seq > self._since else Change(0, 0)
 
+    @property
+    def has_unknown_writes(self) -> bool:
+        return not self.is_complete and self._copy.log.acknowledged_after > self._since
+
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
-        is_unknown = not self.is_complete and self._copy.log.acknowledged_after > self._since
-        return is_unknown and 0 < timestamp < self._oldest_us
+        return self.has_unknown_writes and 0 < timestamp < self._oldest_us
 
     def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or

@@ -4,6 +4,7 @@ Invariants:
 - of two whole values, the one with the later write wins. The other is set aside if the winner is missing its writes, or
   may be the result of an expiry. A cache drops it;
 - a whole value in a log is no client's overwrite, so a value whose writes it replaces is set aside too;
+- a key from before the log is added only if the leader knows that no client has deleted it. Otherwise it is set aside;
 - a page of values is merged only in a form that the datastore can read. The reply names the keys that it has refused.
 """
 
@@ -246,6 +247,11 @@ class Merges:
         yield from merge.look_up(timestamps)
         if values.is_doubtful:
             yield from self._set_aside_changed(merge, by_first_key(values.writes))
+            return
+        if values.if_absent and merge.has_unknown_writes:
+            undecided = merge.winning([one for one in values.writes if one[KEYS][0] in timestamps], timestamps)
+            if undecided and self._keeps_losers:
+                set_aside(undecided, self._env, are_conflicts=True)
             return
         if any(timestamps.values()) and not (yield from self._executor.accepts(values.writes)):
             if len(request.payload) > VALUES_TIMESTAMPS + 1:

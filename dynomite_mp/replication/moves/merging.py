@@ -132,4 +132,4 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]
-    return Request(number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), 0, 0)
+    return Request(number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), copy.log.last, 0)

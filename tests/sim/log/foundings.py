@@ -1,7 +1,8 @@
 """The faults of disasters.py during the first start of a log, whose replicas already have keys.
 
-No entry has the first leader's keys, and no client writes them. A run asserts that the cluster keeps each such key that
-no fault has destroyed in all datastores, unless a node has saved it or an operator has given it up.
+No entry has the first leader's keys, and clients write few of them. A run asserts that the cluster keeps each such key
+that no fault has destroyed in all datastores, unless a node has saved it or an operator has given it up. A client
+deletes some others, which must not return unless an election was unclean.
 """
 
 import traceback
@@ -20,7 +21,7 @@ class Founding(Disaster):
     def __init__(self, seed, faults=FAULTS):
         super().__init__(seed, faults)
         rng, world = Random(f"founding {seed}"), self.world
-        self._owed, self._rounds = set(), rng.choice((1, 1, 2, 3))
+        self._owed, self._deleted, self._rounds = set(), set(), rng.choice((1, 1, 2, 3))
         for shard in world.shards:
             sizes = [60, *rng.choices((0, 0, 5, 60), k=len(shard.members) - 1)]
             for member, size in zip(rng.sample(shard.members, len(sizes)), sizes, strict=True):
@@ -38,6 +39,12 @@ class Founding(Disaster):
         super().damage(machine, change)
         self._owed -= before - self._held()
 
+    def _delete(self):
+        if self._owed and not self._is_over:
+            self._owed.remove(key := self.rng.choice(sorted(self._owed)))
+            machine = self.rng.choice(list(self.world.machines.values()))
+            runs.send(machine, (b"DEL", key), "DC_QUORUM", lambda _, reply: reply == 1 and self._deleted.add(key))
+
     def _lead_up(self):
         """A first start takes only milliseconds here, so the copies and the faults closely follow an election."""
         world, elections = self.world, self.world.counts["log_elections"]
@@ -47,6 +54,7 @@ class Founding(Disaster):
             self.copies[machine].append((machine.store.snapshot(), machine.files()))
         for _ in range(3):
             world.at(self.rng.randrange(10_000), self._write_once)
+            world.at(self.rng.expovariate(1 / self.rng.choice((5000, 1e6))), self._delete)
         world.run(self.rng.expovariate(100))
         return list(world.machines.values())
 
@@ -73,6 +81,7 @@ class Founding(Disaster):
         world.start()
         for _ in range(self._rounds):
             self._round()
+        self._is_over = True
         for _ in range(SETTLE_S):
             if world.run(1, world.is_settled):
                 break
@@ -85,6 +94,9 @@ class Founding(Disaster):
         lost = sorted(key for key in self._owed - self._held() if key not in saved)
         if lost and not self._has_chosen_leader:
             self.problems.append(f"{len(lost)} keys from before the log are lost, such as {lost[0]}")
+        may_forget = world.counts["log_unclean_elections"] or "older_machine" in self.faults
+        if (back := self._deleted & self._held()) and not may_forget:
+            self.problems.append(f"deleted keys have returned: {back}")
         return self
 
 

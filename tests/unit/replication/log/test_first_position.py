@@ -202,3 +202,20 @@ def test_a_hand_over_repeats_a_page_that_the_network_has_lost():
     world.cut.clear()
     settle(world)
     assert not differences(world) and world.counts["log_elections"] == 1
+
+
+@pytest.mark.parametrize("recent_bytes", [500, 1 << 20])
+def test_a_snapshot_from_the_merge_brings_no_deleted_key_back(recent_bytes):
+    world = World(0, 3, limits=Limits(recent_bytes=recent_bytes))
+    filled(world)
+    leader, follower = merging(world)
+    snapshot = follower.store.snapshot()
+    settle(world)
+    assert [ask(leader, "DEL", f"k{number}", level="DC_QUORUM") for number in range(30)] == [1] * 30
+    world.run(3)
+    follower.kill()
+    world.run(0.1)
+    follower.disks, follower.store.keys = {}, snapshot
+    follower.start()
+    settle(world)
+    assert not differences(world) and len(world.contents(world.shards[0])[leader.member]) == KEYS - 30
