@@ -17,7 +17,18 @@ from collections.abc import Container, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, KEYS, KIND, MODIFY, SOURCE, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import (
+    COMMAND,
+    DEADLINE,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    SOURCE,
+    WRITES,
+    Entry,
+    Write,
+)
 from dynomite_mp.replication.pager import PAGE_BYTES
 
 FIELDS_MOST: Final = 1 << 17  # of one key
@@ -45,10 +56,16 @@ class PartialReloads:
         return [self._postponed(entry) for entry in entries] if self._until_ms else entries
 
     def _postponed(self, entry: Entry) -> Entry:
+        """A key that is replaced is no longer dirty, so no reload would correct its later deadlines."""
+
         def postponed(write: Write) -> Write:
+            for key in write[KEYS] if write[KIND] == OVERWRITE else ():
+                self._until_ms.pop(key, None)
             until_ms = self._until_ms.get(write[KEYS][0], 0) if write[KIND] == MODIFY and write[KEYS] else 0
             return self._datastore.with_deadline(write, until_ms) if 0 < write[DEADLINE] < until_ms else write
 
+        for key in entry.absent:
+            self._until_ms.pop(key, None)
         operations = [(*one[:WRITES], list(map(postponed, one[WRITES])), one[SOURCE]) for one in entry.operations]
         return entry._replace(operations=operations)
 
