@@ -12,6 +12,7 @@
     SHARD/spare                disk space for the entries of the transaction during which the disk fills up
     SHARD/entries-N, outbox-N  see segments; N is the number of the first record
     SHARD/newest               the N of the newest segment of entries, so that its loss is noticed
+    SHARD/newest-outbox        the same for the outbox, or a lower N
 """
 
 import contextlib

@@ -19,7 +19,7 @@ cdef class SpareSpace:
 
 @cython.final
 cdef class SegmentFiles:
-    cdef object _directory, _note, _name, _fd, _readable_from
+    cdef object _directory, _note, _has_noted, _name, _fd, _readable_from
     cdef public object last, was_damaged, before_read
     cdef list _segments
     cdef SpareSpace _spare

@@ -25,7 +25,7 @@ log = logging.getLogger("dynomite_mp.io")
 SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
-TORN_BYTES_MOST: Final = 64 << 20  # a larger length in an outbox is damage
+NOTES: Final = {"entries": "newest", "outbox": "newest-outbox"}
 HEAD: Final = struct.Struct("<II")
 WRONG_BITS: Final = (0, *(0x8000_0000 >> bit for bit in range(32)))
 
@@ -78,17 +78,25 @@ def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
 
 
 def damaged_segments(directory: Path, name: str, *, has_crashed: bool) -> list[bytes]:
-    """Return the contents of the segments that have lost a record. A torn tail does not count. Call this before
-    SegmentFiles opens them, because that cuts off the damage."""
-    paths, found = sorted(directory.glob(f"{name}-*[0-9]")), []
+    """Return the contents of the segments that have lost a record, and an empty one for each gap. A tail that a power
+    failure has torn does not count. Call this before SegmentFiles opens them, because that cuts off the damage."""
+    paths, expected = sorted(directory.glob(f"{name}-*[0-9]")), 0
+    noted = (unsealed(_content_of(directory / NOTES[name])) or (0,))[0]
+    found = [b""] if noted > (_first_in(paths[-1]) if paths else 0) and not has_crashed else []
     for path in paths:
-        segment, content = Segment(0, path, path.stat().st_size), _content_of(path)
+        segment, content = Segment(_first_in(path), path, path.stat().st_size), _content_of(path)
         tail = content[(segment.index() or [0])[-1] :]
-        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0] < TORN_BYTES_MOST
-        is_torn = (is_unfinished and path == paths[-1]) or (has_crashed and tail.endswith(b"\0"))
+        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0]
+        is_torn = has_crashed and (is_unfinished or tail.endswith(b"\0"))
+        found += [b""] if 0 < expected < segment.first else []
         if segment.damaged or len(content) < segment.size_bytes or (tail and not is_torn):
             found.append(content)
+        expected = segment.first + len(segment.index())
     return found
+
+
+def _first_in(path: Path) -> int:
+    return int(path.name.rpartition("-")[2])
 
 
 class SpareSpace:
@@ -122,14 +130,15 @@ class SegmentFiles:
 
     def __init__(self, directory: Path, name: str, *, spare: SpareSpace | None = None) -> None:
         self._directory = directory
-        self._note = directory / "newest" if name == "entries" else None
+        self._note = directory / NOTES[name] if name in NOTES else None
+        self._has_noted = False
         self._spare = spare
         self._name = name
         self._fd = -1
         self._readable_from = 0
         self.before_read: Callable[[int], None] = lambda _: None
         paths = sorted(directory.glob(f"{name}-*[0-9]"))
-        self._segments = [Segment(int(path.name.rpartition("-")[2]), path, path.stat().st_size) for path in paths]
+        self._segments = [Segment(_first_in(path), path, path.stat().st_size) for path in paths]
         self._segments = self._segments or [self._new_segment(1)]
         newest = self._segments[-1]
         self.was_damaged = bool(newest.size_bytes != (newest.index() or [0])[-1] or newest.damaged)
@@ -137,7 +146,7 @@ class SegmentFiles:
             log.warning("%s is torn or damaged; its intact records are kept", newest.path)
         noted = unsealed(_content_of(self._note)) if self._note else None
         if noted and (not paths or noted[0] > newest.first):
-            log.warning("%s lacks its newest segment of entries", directory)
+            log.warning("%s lacks its newest segment of %s", directory, name)
             self.was_damaged = True
         self._reopen()
 
@@ -167,7 +176,10 @@ class SegmentFiles:
         self._note_newest()
 
     def _note_newest(self) -> None:
-        if self._note is not None:
+        """An outbox is reset with every heartbeat. Its note may stay lower then, because it has only one segment."""
+        is_due = self._name == "entries" or not self._has_noted or len(self._segments) > 1
+        if self._note is not None and is_due:
+            self._has_noted = True
             with contextlib.suppress(OSError):  # a full disk is reported when an entry is appended
                 self._note.write_bytes(sealed((self._segments[-1].first,)))
 

@@ -385,7 +385,9 @@ def test_every_read_is_announced_with_its_size(reopen):
         (100, 200, bytes(100), True, True),
         (250, 300, bytes(50), False, True),
         (250, 300, bytes(50), True, False),
-        (250, 300, b"", False, False),
+        (250, 300, b"", True, False),
+        (250, 300, b"", False, True),
+        (101, 102, b"\x30", False, True),
     ],
 )
 def test_a_damaged_outbox_is_kept_and_reported(tmp_path, start, end, new, has_crashed, is_reported):
@@ -398,3 +400,16 @@ def test_a_damaged_outbox_is_kept_and_reported(tmp_path, start, end, new, has_cr
     assert files.records("outbox").read(1, 0) == [record(1)]
     files.close()
     assert [(tmp_path / row.reason).read_bytes() for row in set_aside_rows(tmp_path)] == [content] * is_reported
+
+
+@pytest.mark.parametrize("lost", [slice(0), slice(1, 2), slice(2, 3), slice(3)])
+def test_a_missing_segment_of_an_outbox_is_reported(tmp_path, monkeypatch, lost):
+    monkeypatch.setattr("dynomite_mp.workers.io.log.segments.SEGMENT_BYTES", 100)
+    files = ShardFiles(directory := tmp_path / "log" / "shard")
+    for number in 1, 2, 3:
+        files.records("outbox").append([record(number)])
+    files.close()
+    for path in sorted(directory.glob("outbox-*"))[lost]:
+        path.unlink()
+    ShardFiles(directory).records("outbox").close()
+    assert bool(set_aside_rows(tmp_path)) == bool(lost.stop)
