@@ -30,6 +30,7 @@ from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites, drops_commits
 from dynomite_mp.replication.log.rebase import FIRST_BEHIND_KEYS, adopt, trim
+from dynomite_mp.replication.log.saved_values import keeps_prior_values
 from dynomite_mp.replication.log.shards import Shard
 
 log = logging.getLogger("dynomite_mp.io")
@@ -231,13 +232,14 @@ class Follower:
         if job := self._lost_writes.before_following(log_info, hands_over=not self._has_skipped):
             return job
         copy.log.drop_detached()
-        if not self._has_handed_over and self._may_have_prior_keys(log_info, fork):
+        if merges_again := not self._has_handed_over and self._may_have_prior_keys(log_info, fork):
             copy.promise(has_prior_keys=True)
             self._copier.stop()
         is_known = (copy.has_position or self._copier.goal is Goal.SYNC) and ALL_KEYS not in copy.dirty
         is_known = is_known and fork + 1 >= copy.log.first  # what it holds, and what it has to undo
         needs_sync = not is_known or fork + 1 < log_info.first
         may_delete = needs_sync or fork < copy.log.last or bool(copy.dirty)
+        may_delete = may_delete or (merges_again and keeps_prior_values(self._env, copy))
         has_own = (copy.ballot.unmerged_from and fork < copy.log.last) or (copy.ballot.has_prior_keys and may_delete)
         if (has_own or has_lost_entries(copy, fork)) and not self._has_handed_over:
             if self._hand_over is None:

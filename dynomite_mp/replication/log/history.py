@@ -217,6 +217,11 @@ class Merge:
         row, is_logged = self._dropped_row(key), not self._conflicts_of(key).merge_value(after_us)
         return is_logged or self._was_here.get(key, False) or row.timestamp > after_us
 
+    def has_created(self, key: bytes) -> bool:
+        """Return whether a client's write may have found no key here, and no SET or DEL has replaced the result."""
+        history = self._history_of(key)
+        return history is not None and not (history.existed or history.set_us) and self.has_written(key, 1)
+
     def has_overwritten(self, write: Write, after_us: int) -> bool:
         """Return whether a client of this side has set or deleted the key later. The table of changed keys cannot tell
         that from a dump."""

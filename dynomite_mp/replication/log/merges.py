@@ -43,7 +43,8 @@ from dynomite_mp.replication.log.late_writes import set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import RENEWED, Lifetime
-from dynomite_mp.replication.log.saved_values import deleted_by, existing, set_aside_values
+from dynomite_mp.replication.log.saved_values import deleted_by, existing, keeps_prior_values, set_aside_values
+from dynomite_mp.replication.pager import fitting
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
 IDLE_ROUNDS: Final = 30
@@ -60,7 +61,7 @@ class Values(NamedTuple):
     replaced: Mapping[bytes, int] = {}
     """If the sender's log has overflowed: when each value was replaced, or 0 if that was before the logs diverged."""
     is_doubtful: bool = False
-    """The sender may or may not have written them. They are only compared."""
+    """The sender may or may not have written them. They are only compared, unless `if_absent` adds them."""
     lifetimes: Mapping[bytes, Lifetime] = {}
     expired_ms: int = 0
     """The sender's clock may have expired keys with deadlines up to this time early."""
@@ -244,8 +245,10 @@ class Merges:
         if values.if_absent:
             missing = yield from datastore.missing(list(timestamps))
             timestamps = {key: 0 for key in missing if key not in self._current_keys}
+            if keeps_prior_values(self._env, self._copy):
+                yield from self._set_aside_rivals(merge, values, set(missing))
         yield from merge.look_up(timestamps)
-        if values.is_doubtful:
+        if values.is_doubtful and not values.if_absent:
             yield from self._set_aside_changed(merge, by_first_key(values.writes))
             return
         if values.if_absent and merge.has_unknown_writes:
@@ -289,6 +292,17 @@ class Merges:
         if refused:
             set_aside(refused, self._env, are_conflicts=True)
         yield from set_aside_values(self._env, self._copy, replaced, are_conflicts=True)
+
+    def _set_aside_rivals(self, merge: Merge, values: Values, missing: set[bytes]) -> Job[None]:
+        """Keep the prior values that differ from the leader's, if clients may have used them or have missed them."""
+        theirs = by_first_key(values.writes)
+        keys = [key for key in theirs if key not in missing and (values.is_doubtful or merge.has_created(key))]
+        while keys:
+            count = yield from fitting(self._copy.datastore, keys)
+            ours = by_first_key((yield from self._copy.datastore.values(keys[:count], False, self._env.wall_ms())))
+            if rivals := [write for key in ours if pack(theirs[key]) != pack(ours[key]) for write in theirs[key]]:
+                set_aside(rivals, self._env, are_conflicts=True)
+            del keys[:count]
 
     def _outliving(self, merge: Merge, values: Values, now_ms: int) -> Job[set[bytes]]:
         """Return the keys that exist here, and whose values at the sender may be the result of an expiry. Such a value
@@ -341,10 +355,10 @@ class Merges:
         batch.has_commands = True
 
 
-def additions(datastore: Datastore, source: int, values: Sequence[Write]) -> tuple[object, ...]:
+def additions(datastore: Datastore, source: int, values: Sequence[Write], compares: bool = False) -> tuple[object, ...]:
     """Return the payload of a VALUES request that leaves the leader's keys alone."""
     writes = existing(datastore, values)
-    return source, writes, {write[KEYS][0]: 0 for write in writes}, True
+    return source, writes, {write[KEYS][0]: 0 for write in writes}, True, {}, compares
 
 
 def _drops_writes(merge: Merge, values: Values, value: Write, datastore: Datastore, *, takes: bool) -> bool:

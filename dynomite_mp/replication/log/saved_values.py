@@ -43,10 +43,15 @@ def set_aside_unexpired(env: Environment, copy: LocalCopy, values: Sequence[Writ
         yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
 
 
+def keeps_prior_values(env: Environment, copy: LocalCopy) -> bool:
+    """After a switch from fan-out, clients have seen only the primary's values."""
+    return not (env.limits.is_cache or env.limits.has_prior_keys or copy.datastore.evicts)
+
+
 def set_aside_prior(env: Environment, copy: LocalCopy, entries: Sequence[Entry], shared: Container[bytes]) -> Job[None]:
     """Keep the keys from before the log that these entries delete, because the leader has not got them yet. `shared`
-    are keys that it has had. After a switch from fan-out, clients have not seen the keys that the primary lacks."""
-    if not (env.limits.is_cache or env.limits.has_prior_keys or copy.datastore.evicts):
+    are keys that it has had."""
+    if keeps_prior_values(env, copy):
         seen, keys = set[bytes](), list[bytes]()
         for entry in entries:
             if any(one[TIMESTAMP] for one in entry.operations):  # else it adds prior keys

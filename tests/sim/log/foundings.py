@@ -27,12 +27,17 @@ class Founding(Disaster):
             for member, size in zip(rng.sample(shard.members, len(sizes)), sizes, strict=True):
                 self.note(member, "has", size)
                 for key in filter(world.keys_in(shard), (f"<{member} {one}>".encode() for one in range(size))):
-                    world.machines[member].store.execute([b"SET", key, key], 0)
-                    self.ledger.keep(key, key)
+                    world.machines[member].store.execute([b"RPUSH", key, b"old" + key], 0)
                     self._owed.add(key)
 
     def _held(self):
-        return set().union(*(one.store.keys.values for one in self.world.machines.values()))
+        stored = (item for one in self.world.machines.values() for item in one.store.keys.values.items())
+        return {key for key, value in stored if key.startswith(b"<") and b"old" + key in value}
+
+    def _push(self):
+        if self._owed and not self._is_over:
+            machine, key = self.rng.choice(list(self.world.machines.values())), self.rng.choice(sorted(self._owed))
+            runs.send(machine, (b"RPUSH", key, b"new"), self.level, lambda *_: None)
 
     def damage(self, machine, change):
         before = self._held()
@@ -54,7 +59,8 @@ class Founding(Disaster):
             self.copies[machine].append((machine.store.snapshot(), machine.files()))
         for _ in range(3):
             world.at(self.rng.randrange(10_000), self._write_once)
-            world.at(self.rng.expovariate(1 / self.rng.choice((5000, 1e6))), self._delete)
+            for write in self._delete, self._push, self._push:
+                world.at(self.rng.expovariate(1 / self.rng.choice((5000, 1e6))), write)
         world.run(self.rng.expovariate(100))
         return list(world.machines.values())
 
@@ -91,7 +97,7 @@ class Founding(Disaster):
         runs.settle(world)
         self.problems += runs.differences(world)
         saved = self._saved()
-        lost = sorted(key for key in self._owed - self._held() if key not in saved)
+        lost = sorted(key for key in self._owed - self._held() if b"old" + key not in saved)
         if lost and not self._has_chosen_leader:
             self.problems.append(f"{len(lost)} keys from before the log are lost, such as {lost[0]}")
         may_forget = world.counts["log_unclean_elections"] or "older_machine" in self.faults
