@@ -25,6 +25,7 @@ log = logging.getLogger("dynomite_mp.io")
 SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
+TORN_BYTES_MOST: Final = 32 << 20  # a larger length in an outbox is damage
 NOTES: Final = {"entries": "newest", "outbox": "newest-outbox"}
 HEAD: Final = struct.Struct("<II")
 WRONG_BITS: Final = (0, *(0x8000_0000 >> bit for bit in range(32)))
@@ -86,8 +87,8 @@ def damaged_segments(directory: Path, name: str, *, has_crashed: bool) -> list[b
     for path in paths:
         segment, content = Segment(_first_in(path), path, path.stat().st_size), _content_of(path)
         tail = content[(segment.index() or [0])[-1] :]
-        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0]
-        is_torn = has_crashed and (is_unfinished or tail.endswith(b"\0"))
+        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0] < TORN_BYTES_MOST
+        is_torn = has_crashed and ((is_unfinished and path == paths[-1]) or tail.endswith(b"\0"))
         found += [b""] if 0 < expected < segment.first else []
         if segment.damaged or len(content) < segment.size_bytes or (tail and not is_torn):
             found.append(content)

@@ -382,6 +382,7 @@ def test_every_read_is_announced_with_its_size(reopen):
         (150, 151, b"x", False, True),
         (250, 251, b"x", True, True),
         (100, 108, b"garbage!", False, True),
+        (100, 108, b"garbage!", True, True),
         (100, 200, bytes(100), True, True),
         (250, 300, bytes(50), False, True),
         (250, 300, bytes(50), True, False),
