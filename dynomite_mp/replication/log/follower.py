@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import FUNCTIONS, Job
+from dynomite_mp.datastore.interface import FUNCTIONS, UNREAD_CLOCK_MS, Job
 from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry, entry_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Held, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
@@ -174,12 +174,16 @@ class Follower:
             copier.note_moved_keys()
             if copy.ballot.has_prior_keys:  # keys may have moved behind its own scan too
                 self._hand_over_keys(self._joined)
+        is_new_doubt = copy.expired_ms not in (0, UNREAD_CLOCK_MS) and self._expiry_doubts != copy.expiry_doubts
+        if is_new_doubt and copy.ballot.has_prior_keys and keeps_prior_values(self._env, copy):
+            self._expiry_doubts = copy.expiry_doubts  # the keys that it has sent may have expired early at the leader
+            self._hand_over_keys(self._joined)
         if self._hand_over is not None and self._hand_over.is_done:
             self._hand_over = None
             copier.start(Goal.MERGE, FULL)
         if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not copy.expired_ms):
             copier.stop()
-        is_due = copy.expired_ms and copier.goal is Goal.NONE
+        is_due = copy.expired_ms and copier.goal is Goal.NONE and self._hand_over is None
         if is_due and not (copy.expires_early or self._env.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
             copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])

@@ -421,7 +421,7 @@ class HandOver:
         writes = [write for write in writes if write[KEYS][0] not in self._at_leader_too]
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         if is_conditional and self._env.peers.is_current(self._leader):
-            payload = additions(datastore, self._source, writes, compares=not self._is_following)
+            payload = additions(datastore, self._source, writes, not self._is_following or bool(self._expired_ms))
         elif is_wanted and self._env.peers.is_current(self._leader):
             payload = self._source, *self._with_history(writes, timestamps)
         else:  # a leader of release 0.3.0 does not check which keys it has

@@ -219,3 +219,20 @@ def test_a_snapshot_from_the_merge_brings_no_deleted_key_back(recent_bytes):
     follower.start()
     settle(world)
     assert not differences(world) and len(world.contents(world.shards[0])[leader.member]) == KEYS - 30
+
+
+def test_keys_return_that_the_leaders_clock_has_expired_during_the_merge():
+    world = World(0, 3)
+    for machine in filled(world):
+        for number in range(KEYS):
+            store(machine, "PEXPIRE", f"k{number}", 100_000)
+    world.start()
+    leader, *_ = leader_first_soon(world)
+    world.run(0.02)
+    leader.clock_offset_us = 200_000_000
+    leader.store.execute([b"SCAN", b"0"], leader.wall_us() // 1000)
+    world.run(1)
+    leader.clock_offset_us = 0
+    world.run(3)
+    settle(world)
+    assert not differences(world) and len(world.contents(world.shards[0])[leader.member]) == KEYS
