@@ -25,7 +25,6 @@ log = logging.getLogger("dynomite_mp.io")
 SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
 SPARE_BYTES: Final = 8 << 20
-TORN_BYTES_MOST: Final = 32 << 20  # a larger length in an outbox is damage
 NOTES: Final = {"entries": "newest", "outbox": "newest-outbox"}
 HEAD: Final = struct.Struct("<II")
 WRONG_BITS: Final = (0, *(0x8000_0000 >> bit for bit in range(32)))
@@ -79,18 +78,16 @@ def _content_of(path: Path, start: int = 0, size_bytes: int = -1) -> bytes:
 
 
 def damaged_segments(directory: Path, name: str, *, has_crashed: bool) -> list[bytes]:
-    """Return the contents of the segments that have lost a record, and an empty one for each gap. A tail that a power
-    failure has torn does not count. Call this before SegmentFiles opens them, because that cuts off the damage."""
+    """Return the contents of the segments that have lost a record, and an empty one for each gap. Zeros that a power
+    failure has left do not count. Call this before SegmentFiles opens them, because that cuts off the damage."""
     paths, expected = sorted(directory.glob(f"{name}-*[0-9]")), 0
     noted = (unsealed(_content_of(directory / NOTES[name])) or (0,))[0]
     found = [b""] if noted > (_first_in(paths[-1]) if paths else 0) and not has_crashed else []
     for path in paths:
         segment, content = Segment(_first_in(path), path, path.stat().st_size), _content_of(path)
         tail = content[(segment.index() or [0])[-1] :]
-        is_unfinished = len(tail) < HEAD.size or len(tail) - HEAD.size < HEAD.unpack_from(tail)[0] < TORN_BYTES_MOST
-        is_torn = has_crashed and ((is_unfinished and path == paths[-1]) or tail.endswith(b"\0"))
         found += [b""] if 0 < expected < segment.first else []
-        if segment.damaged or len(content) < segment.size_bytes or (tail and not is_torn):
+        if segment.damaged or len(content) < segment.size_bytes or (any(tail) if has_crashed else tail):
             found.append(content)
         expected = segment.first + len(segment.index())
     return found
