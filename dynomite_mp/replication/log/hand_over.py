@@ -418,6 +418,7 @@ class HandOver:
             yield from datastore.verify()
         self._page_keys = next_page_keys(len(keys) or self._page_keys, writes, KEYS_AT_ONCE)
         is_conditional = not (is_wanted or is_portable or self._has_gap)
+        self._doubtful += filter(self._at_leader_too.__contains__, keys if self._expired_ms else ())
         writes = [write for write in writes if write[KEYS][0] not in self._at_leader_too]
         timestamps = {key: self._written.get(key, 0) if is_wanted else 0 for key in keys}
         if is_conditional and self._env.peers.is_current(self._leader):
