@@ -155,11 +155,13 @@ def _read(name: str, text: str) -> Any:
 
 def options_of_url(url: str, parse: Callable[[str], Mapping[str, Any]] = parse_url) -> dict[str, Any]:
     """Of `dyno://h1,h2:8102/1?rack=r1&dc=dc1`, `dynos://`, `dyno+direct://` and `redis://`, as keywords."""
-    parts = urlsplit(url)
+    # Recent versions of urlsplit refuse a list of hosts that has an IPv6 address, so they do not see the brackets.
+    parts = urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
     schemes = {"dyno": "redis", "dynos": "rediss", "dyno+direct": "redis", "redis": "redis", "rediss": "rediss"}
     if parts.scheme not in schemes:
         raise ValueError(f"a URL has to begin with one of {', '.join(f'{scheme}://' for scheme in schemes)}")
     login, at, hosts = parts.netloc.rpartition("@")
+    hosts = hosts.replace("%5B", "[").replace("%5D", "]")
     found = dict(parse(parts._replace(scheme=schemes[parts.scheme], netloc=f"{login}{at}seed").geturl()))
     port = CLIENT_PORT if parts.scheme.startswith("dyno") else 6379
     found["seeds"] = [Host.at(host or "localhost", port).address for host in hosts.split(",")]
