@@ -124,6 +124,17 @@ def _has_skipped(theirs: Marks, ours: Marks, window: KeyWindow, floor: Seen, see
     return max(clocks(floor) - clocks(seen), default=0) > latest
 
 
+def _misses_result(theirs: Marks, window: KeyWindow, floor: Seen, seen: Seen) -> bool:
+    """Return whether the source has skipped the key's latest write, such as RENAME, and has then taken a third
+    datacenter's value without it. That value has ended the source's request."""
+    if theirs.value is None or not theirs.contains:
+        return False
+    held = joined(joined(floor, theirs.contains), {theirs.value.origin: theirs.value.number})
+    skipped = {one.clock for one in window.unseen(0, held) if one.write[KIND] == RELOAD}
+    skipped -= {one.clock for one in window.unseen(0, seen)}
+    return max(skipped, default=0) > max((mark.clock for mark in theirs.writes.values()), default=0)
+
+
 def _compare(
     page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int], *, has_result: bool
 ) -> Verdict:
@@ -133,6 +144,7 @@ def _compare(
     if page.is_plain and is_untouched and theirs == Marks():
         return Verdict(True)
     is_wanted, seen = bool(theirs.request), joined(page.values.seen, theirs.contains)
+    misses_result = _misses_result(theirs, window, floor, seen)
     may_have_lost_marks = not (theirs.contains or covers(page.mine, floor))
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
@@ -160,7 +172,7 @@ def _compare(
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
     if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
         return Verdict(False, kept, sends=True)
-    if is_wanted and page.may_skip and _has_skipped(theirs, ours, window, floor, seen):
+    if page.may_skip and (misses_result or (is_wanted and _has_skipped(theirs, ours, window, floor, seen))):
         return Verdict(False, kept, sends=True)
     if not (unnamed or items):
         if not unseen and value > new_value:  # of two whole values with the same writes, the later one wins everywhere
