@@ -89,8 +89,11 @@ class Store:
         if name == b"TOUCH":
             self.touched.append(words[1])
             return number(int(keys.get(words[1]) is not None))
-        if name in (b"CONFIG", b"FUNCTION", b"HPTTL"):
+        if name in (b"CONFIG", b"FUNCTION", b"HPTTL", b"HPEXPIRETIME"):
             return b"-ERR unknown command\r\n"
+        if name == b"HMGET":
+            values = [self.execute([b"HGET", words[1], field], keys.now_ms) for field in words[2:]]
+            return b"*%d\r\n%b" % (len(values), b"".join(values))
         if name == b"INFO" and words[1] == b"stats":
             return bulk(b"#\r\nevicted_keys:%d\r\n" % self.evicted)
         if name == b"INFO":
