@@ -40,7 +40,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import COPIED_BYTES_PER_MS, Environment
 from dynomite_mp.replication.log.expired_keys import Suppliers
 from dynomite_mp.replication.log.local_copy import DIRTY_KEYS_STORED, LocalCopy
-from dynomite_mp.replication.log.saved_values import set_aside_unexpired
+from dynomite_mp.replication.log.saved_values import set_aside_missing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, PAGE_KEYS_MOST, Answer, Pager, fitting, in_parts
 
@@ -344,8 +344,9 @@ class Copier:
         if values.is_mixed:  # the origins of both replicas cover the log
             origins = {one: min(number, origins[one]) for one, number in copy.origins.items() if one in origins}
         doubts_clock = self.goal is Goal.EXPIRY or copy.expired_ms not in (0, UNREAD_CLOCK_MS)
-        if asked.place and (doubts_clock or self._log_info.has_lost_writes):
-            yield from set_aside_unexpired(self._env, copy, values.writes)
+        doubts_clock |= self._log_info.has_lost_writes
+        if asked.place:
+            yield from set_aside_missing(self._env, copy, values, doubts_clock=doubts_clock)
         writes, unfinished = values.writes, None
         if asked.fetch.fields:
             writes, unfinished = yield from copy.partial.take_parts(asked.fetch.fields, writes, self._env.wall_ms())

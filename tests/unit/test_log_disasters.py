@@ -52,3 +52,8 @@ def test_no_power_failure_silently_deletes_a_renewed_key_that_a_datastore_has():
 
 def test_one_wrong_clock_costs_no_key_although_nodes_are_killed():
     assert {seed: problems for seed in range(60) if (problems := wrong_clocks.problems_of(seed))} == {}
+
+
+@pytest.mark.parametrize("seed", [471, 579, 648])
+def test_a_sync_saves_the_keys_that_a_wrong_clock_has_expired_at_the_other_replicas(seed):
+    assert not foundings.problems_of(seed)

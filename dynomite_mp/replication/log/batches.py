@@ -141,7 +141,7 @@ class Batches:
         if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
             operations.append((0, 0, batch.started_us, None, value_requests, AT_QUORUM))
         keys += notes
-        if self._exchange is not None and notes and notes[-1].startswith(EXPIRED) and not copy.datastore.evicts:
+        if notes and notes[-1].startswith(EXPIRED) and not copy.datastore.evicts:
             copy.origins = copy.origins_with(({slot(Slot.EXPIRED): copy.log.number_of(copy.log.last + 1)},))
         batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
         if self._exchange is not None:

@@ -3,7 +3,9 @@
 from collections.abc import Container, Sequence
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import DEADLINE, TIMESTAMP, Entry, Write
+from dynomite_mp.protocol.log.entries import DEADLINE, SEQ_BITS, TIMESTAMP, Entry, Write
+from dynomite_mp.protocol.log.messages import Values
+from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.late_writes import set_aside
@@ -35,11 +37,19 @@ def set_aside_values(
         del keys[:count]
 
 
-def set_aside_unexpired(env: Environment, copy: LocalCopy, values: Sequence[Write]) -> Job[None]:
-    """Keep the keys that these values delete before their deadlines. They may have expired early at the source."""
-    datastore = copy.datastore
-    if not (env.limits.is_cache or datastore.evicts) and (keys := deleted_by(datastore, values)):
-        keys, after_ms = (yield from datastore.expiring(keys, LATEST_MS)), env.wall_ms() + 2 * env.limits.skew_ms
+def set_aside_missing(env: Environment, copy: LocalCopy, page: Values, *, doubts_clock: bool) -> Job[None]:
+    """Keep the keys that a page deletes, if its source may be missing keys that no client has deleted:
+
+        the source is still being filled from another datacenter                  all of them
+        the source has accepted early expiries since this replica's last entry    those with deadlines
+        `doubts_clock`                                                            those with deadlines
+    """
+    datastore, is_filling = copy.datastore, page.origins.get(slot(Slot.FILL), 0) % 2
+    accepted_at = divmod(page.origins.get(slot(Slot.EXPIRED), 0), 1 << SEQ_BITS)
+    may_miss_keys = is_filling or doubts_clock or (not copy.has_position and accepted_at > copy.ballot.floor)
+    if may_miss_keys and not (env.limits.is_cache or datastore.evicts) and (keys := deleted_by(datastore, page.writes)):
+        keys = keys if is_filling else (yield from datastore.expiring(keys, LATEST_MS))
+        after_ms = env.wall_ms() + 2 * env.limits.skew_ms
         yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
 
 

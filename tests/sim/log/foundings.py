@@ -3,6 +3,9 @@
 No entry has the first leader's keys, and clients write few of them. A run asserts that the cluster keeps each such key
 that no fault has destroyed in all datastores, unless a node has saved it or an operator has given it up. A client
 deletes some others, which must not return unless an election was unclean.
+
+Each third seed has deadlines and wrong clocks. If no replica with a right clock can lead, keys count as expired, and
+a write may replace them.
 """
 
 import traceback
@@ -13,8 +16,10 @@ from dynomite_mp.protocol.log.entries import COMMAND
 from . import runs
 from .damages import DAMAGES, empty_datastore
 from .disasters import LINKS, SETTLE_S, Disaster
+from .world import UNIX_START_US
 
 FAULTS = (*LINKS, *DAMAGES)
+DEADLINE_MS = UNIX_START_US // 1000 + 110_000  # after the run, and within a clock's jump
 
 
 class Founding(Disaster):
@@ -22,6 +27,8 @@ class Founding(Disaster):
         super().__init__(seed, faults)
         rng, world = Random(f"founding {seed}"), self.world
         self._owed, self._deleted, self._rounds = set(), set(), rng.choice((1, 1, 2, 3))
+        self._expiring, self._pushed = set(), set()
+        self.faults += ["clock"] * len(self.faults) * (seed % 3 == 0)
         for shard in world.shards:
             sizes = [60, *rng.choices((0, 0, 5, 60), k=len(shard.members) - 1)]
             for member, size in zip(rng.sample(shard.members, len(sizes)), sizes, strict=True):
@@ -29,6 +36,9 @@ class Founding(Disaster):
                 for key in filter(world.keys_in(shard), (f"<{member} {one}>".encode() for one in range(size))):
                     world.machines[member].store.execute([b"RPUSH", key, b"old" + key], 0)
                     self._owed.add(key)
+                    if "clock" in self.faults and rng.random() < 0.5:
+                        world.machines[member].store.execute([b"PEXPIREAT", key, b"%d" % DEADLINE_MS], 0)
+                        self._expiring.add(key)
 
     def _held(self):
         stored = (item for one in self.world.machines.values() for item in one.store.keys.values.items())
@@ -37,12 +47,21 @@ class Founding(Disaster):
     def _push(self):
         if self._owed and not self._is_over:
             machine, key = self.rng.choice(list(self.world.machines.values())), self.rng.choice(sorted(self._owed))
+            self._pushed.add(key)
             runs.send(machine, (b"RPUSH", key, b"new"), self.level, lambda *_: None)
 
     def damage(self, machine, change):
         before = self._held()
         super().damage(machine, change)
         self._owed -= before - self._held()
+
+    def _begin(self, name, machines):
+        if name == "clock":
+            before = self._held()
+            for machine in machines:
+                machine.store.execute([b"SCAN", b"0"], DEADLINE_MS + 1)
+            self._owed -= before - self._held()
+        return super()._begin(name, machines)
 
     def _delete(self):
         if self._owed and not self._is_over:
@@ -97,6 +116,8 @@ class Founding(Disaster):
         runs.settle(world)
         self.problems += runs.differences(world)
         saved = self._saved()
+        if self.has_wrong_clocks or world.counts["accepted expiries"]:
+            self._owed -= self._expiring & self._pushed
         lost = sorted(key for key in self._owed - self._held() if b"old" + key not in saved)
         if lost and not self._has_chosen_leader:
             self.problems.append(f"{len(lost)} keys from before the log are lost, such as {lost[0]}")
