@@ -344,8 +344,8 @@ class Copier:
         if values.is_mixed:  # the origins of both replicas cover the log
             origins = {one: min(number, origins[one]) for one, number in copy.origins.items() if one in origins}
         doubts_clock = self.goal is Goal.EXPIRY or copy.expired_ms not in (0, UNREAD_CLOCK_MS)
-        doubts_clock |= self._log_info.has_lost_writes
-        if asked.place:
+        doubts_clock |= bool(asked.place) and self._log_info.has_lost_writes
+        if asked.place or (doubts_clock and not asked.fetch.fields):
             yield from set_aside_missing(self._env, copy, values, doubts_clock=doubts_clock)
         writes, unfinished = values.writes, None
         if asked.fetch.fields:

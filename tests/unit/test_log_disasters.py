@@ -57,3 +57,8 @@ def test_one_wrong_clock_costs_no_key_although_nodes_are_killed():
 @pytest.mark.parametrize("seed", [471, 579, 648])
 def test_a_sync_saves_the_keys_that_a_wrong_clock_has_expired_at_the_other_replicas(seed):
     assert not foundings.problems_of(seed)
+
+
+@pytest.mark.parametrize("seed", [1059, 1479, 1533, 1617])
+def test_a_follower_saves_the_keys_from_before_the_log_that_a_checkpoint_or_a_reload_replaces(seed):
+    assert not foundings.problems_of(seed)

@@ -3,7 +3,7 @@
 from collections.abc import Container, Sequence
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import DEADLINE, SEQ_BITS, TIMESTAMP, Entry, Write
+from dynomite_mp.protocol.log.entries import CHECKPOINT, DEADLINE, KIND, SEQ_BITS, TIMESTAMP, WRITES, Entry, Write
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
@@ -60,11 +60,13 @@ def keeps_prior_values(env: Environment, copy: LocalCopy) -> bool:
 
 def set_aside_prior(env: Environment, copy: LocalCopy, entries: Sequence[Entry], shared: Container[bytes]) -> Job[None]:
     """Keep the keys from before the log that these entries delete, because the leader has not got them yet. `shared`
-    are keys that it has had."""
+    are keys that it has had. A checkpoint does not show whether the leader had its keys."""
     if keeps_prior_values(env, copy):
         seen, keys = set[bytes](), list[bytes]()
         for entry in entries:
             if any(one[TIMESTAMP] for one in entry.operations):  # else it adds prior keys
-                keys += [key for key in entry.absent if key not in seen and key not in shared]
+                is_checkpoint = any(write[KIND] == CHECKPOINT for write in entry.operations[0][WRITES][:1])
+                replaced = by_first_key(entry.operations[0][WRITES]) if is_checkpoint else entry.absent
+                keys += [key for key in replaced if key not in seen and key not in shared]
             seen.update(entry.keys)
         yield from set_aside_values(env, copy, keys, are_conflicts=True)
