@@ -29,6 +29,7 @@ from dynomite_mp.replication.log.ports import Disk
 UNREAD_MOST: Final = 8  # a merge reads a slice itself if at most this many log entries are unread
 SLICE_ENTRIES: Final = 4  # more than clients append between two slices
 SLICE_WRITES: Final = 256
+SLICE_WRITES_ON_DISK: Final = 96  # each also costs a row in the scratch file, and later one in the table
 EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes of their keys
 DROPPED_AT_ONCE: Final = 20_000  # writes
 KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
@@ -144,7 +145,7 @@ class MergeHistory:
     def slice_writes(self) -> int:
         """So many writes of one origin are merged between two turns of the clients. In memory, a slice grows with the
         clients' transactions, so that merging keeps up with any load."""
-        return SLICE_WRITES if self.window.is_on_disk else 2 * (SLICE_WRITES + self.own_writes)
+        return SLICE_WRITES_ON_DISK if self.window.is_on_disk else 2 * (SLICE_WRITES + self.own_writes)
 
     def forget(self, seq: int) -> None:
         """Drop the writes up to that entry, which every reachable datacenter has seen."""

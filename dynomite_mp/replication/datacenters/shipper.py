@@ -196,7 +196,7 @@ class Shipper:
         if (stream := self._stream) is None:
             return
         fresh: list[Pending] = []
-        while self._has_room and not fresh and self._cursor < copy.commit:
+        if self._has_room and self._cursor < copy.commit:
             records = copy.log.read(self._cursor + 1)[: copy.commit - self._cursor]
             for packed in records:
                 if pending := self._request_for(entry_of(packed), len(packed)):
@@ -204,8 +204,6 @@ class Shipper:
                     fresh.append(pending)
                     self._in_flight_bytes += pending.size_bytes
             self._cursor += len(records)
-            if not records:
-                break
         stream.send(fresh)
 
     @property

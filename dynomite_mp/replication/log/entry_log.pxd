@@ -13,9 +13,9 @@ cdef class EntryLog:
     cdef public object _disk, _records, changes, was_damaged, _table_bytes, detached, is_pinned
     cdef public list terms
     cdef public int64_t last
-    cdef int64_t _first_with_room
+    cdef int64_t _first_with_room, _appended_bytes
 
     cpdef term_at(self, seq)
     cpdef check_room(self)
     cpdef append(self, entries, packed)
-    cpdef compact(self)
+    cpdef compact(self, bint delays_requests)

@@ -93,7 +93,7 @@ class EntryLog:
         self._records = disk.records("entries")
         self.changes = ChangeTable(disk.changes(), datastore)
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
-        self._first_with_room = 0
+        self._first_with_room = self._appended_bytes = 0
         self._table_bytes = UNLIMITED
         self.detached: EntryLog | None = None  # reads the entries that are still in the files
         self.is_pinned = False  # its entries are being saved, so a full disk removes none
@@ -184,6 +184,7 @@ class EntryLog:
             self._save(terms)
         self._records.append(packed)
         self.terms, self.last = terms, self._records.last
+        self._appended_bytes = self._appended_bytes + sum(map(len, packed)) if self._first_with_room else 0
 
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
         """Return packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves
@@ -282,9 +283,13 @@ class EntryLog:
         while len(terms) > TERMS_KEPT and terms[1][FIRST_SEQ] < oldest and Role.LEADER in map(role_of, dict(terms[1:])):
             del terms[0]
 
-    def compact(self) -> None:
-        """Replace a few entries that have no room by their keys. Called for each entry, it keeps up with any load."""
-        if self._first_with_room and self.index(self._first_with_room - 1):
+    def compact(self, delays_requests: bool) -> None:
+        """Replace a few entries that have no room by their keys. Called for each entry, it keeps up with any load.
+        While requests wait, it works only twice as fast as the log grows."""
+        if not self._first_with_room or (delays_requests and self._appended_bytes < READ_BYTES // 2):
+            return
+        self._appended_bytes = max(self._appended_bytes - READ_BYTES // 2, 0)
+        if self.index(self._first_with_room - 1):
             self._records.trim(self._first_with_room, 0, UNLIMITED)
             self._first_with_room = 0
 

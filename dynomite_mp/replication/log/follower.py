@@ -415,4 +415,4 @@ class Follower:
         if self._env.now_ms > self._trimmed_ms + TRIM_MS:
             self._trimmed_ms = self._env.now_ms
             trim(self._env, copy, min(self._keep_from, self._source.keep_from))
-        copy.log.compact()
+        copy.log.compact(False)

@@ -156,7 +156,7 @@ class Leader:
             if self.exchange is not None:
                 self.exchange.forget_old()
             trim(self._env, self._copy, min(self._keep_from(), self._source.keep_from))
-        self._copy.log.compact()
+        self._copy.log.compact(bool(self._batches.waiting))
         if self.is_elected and self._copy.dirty:
             return self._checkpoint()
         if self.is_leaving:

@@ -131,7 +131,8 @@ class LocalSteps:
     @property
     def is_working(self) -> bool:
         """Whether it is copying or deleting keys."""
-        return bool(self._cleaning or self._returning or self._old_writes or (self._intake and self._intake.ranges))
+        is_deleting = self._cleaning and not self._store.stored.awaits_others
+        return bool(is_deleting or self._returning or self._old_writes or (self._intake and self._intake.ranges))
 
     @property
     def _has_no_log(self) -> bool:
@@ -328,7 +329,7 @@ class LocalSteps:
 
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
-        if not stored.awaits_others:
+        if not stored.awaits_others or (stored.held == EVERYTHING and self._cleaning is None):
             return self._clean_page(cluster_map) if self._is_free else None
         for shard in emptied_shards(cluster_map.layout, reports) if self._returning is None else ():
             if ranges := common(shard.ranges, stored.given):
@@ -389,6 +390,8 @@ class LocalSteps:
             if record is not None and self._replicas and self._has_new_data_dir(cluster_map):
                 self._cleaning, self._replicas[0].copy.may_be_outdated = None, True
                 return
+            if self._store.stored.awaits_others:  # so that a snapshot from this wait shows its leftovers too
+                return (yield from datastore.save(new_record(self._host)))
         store, cursor = self._cleaning
         if ranges:
             cursor = yield from delete_keys(store, new_record(self._host), cursor, cluster_map.rate)
