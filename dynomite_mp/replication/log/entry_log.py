@@ -44,6 +44,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
+COMPACTED_BYTES: Final = 64 << 10  # between two requests
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
 
@@ -286,10 +287,10 @@ class EntryLog:
     def compact(self, delays_requests: bool) -> None:
         """Replace a few entries that have no room by their keys. Called for each entry, it keeps up with any load.
         While requests wait, it works only twice as fast as the log grows."""
-        if not self._first_with_room or (delays_requests and self._appended_bytes < READ_BYTES // 2):
+        if not self._first_with_room or (delays_requests and self._appended_bytes < COMPACTED_BYTES // 2):
             return
-        self._appended_bytes = max(self._appended_bytes - READ_BYTES // 2, 0)
-        if self.index(self._first_with_room - 1):
+        size_bytes, self._appended_bytes = min(max(2 * self._appended_bytes, COMPACTED_BYTES), READ_BYTES), 0
+        if self.index(self._first_with_room - 1, size_bytes):
             self._records.trim(self._first_with_room, 0, UNLIMITED)
             self._first_with_room = 0
 

@@ -36,6 +36,7 @@ HEAD: Final = 0
 SELECT: Final = f"SELECT key, following, {', '.join(Change._fields)}, sum FROM changes"
 BEGIN: Final = "SAVEPOINT keys"  # outside a transaction, each SELECT would lock and check the file
 STORE: Final = "INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+CACHED_ROWS: Final = 4096
 
 Row = tuple[Any, ...]
 """The key, the following key or None, and the fields of a Change."""
@@ -48,6 +49,7 @@ class ChangedKeysFile:
     def __init__(self, path: Path, *, has_crashed: bool) -> None:
         self._path = path
         self._connection: sqlite3.Connection | None = None
+        self._found: dict[bytes, Row] = {}  # since the last change; a key is read several times before it is added
         self.span = 0, 0
         if has_crashed:
             self.reset(0)
@@ -84,6 +86,7 @@ class ChangedKeysFile:
         with self._checked(), self._open() as connection:
             connection.execute(BEGIN)
             connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
+            self._found.clear()
             after, _ = self.span
             connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, after, through))
             self.span = after, through
@@ -126,13 +129,18 @@ class ChangedKeysFile:
 
     def _at_or_before(self, key: bytes) -> Row:
         """Return the key's row, or the one that proves that it has none."""
+        if key in self._found:
+            return self._found[key]
         found = self._open().execute(f"{SELECT} WHERE key <= ? ORDER BY key DESC LIMIT 1", (key,))
         for row in map(_verified, found.fetchall()):
             if (row[KEY] == HEAD or row[KEY] <= key) and (row[FOLLOWING] is None or key < row[FOLLOWING]):
+                if len(self._found) < CACHED_ROWS:
+                    self._found[key] = row
                 return row
         raise sqlite3.DatabaseError("a row is missing")
 
     def close(self) -> None:
+        self._found.clear()
         if self._connection is not None:
             self._connection.close()
             self._connection = None
