@@ -385,6 +385,11 @@ _LATER: tuple[Row, ...] = (
         "see dynomite-mp status",
         NOT_YET,
     ),
+    (
+        "local_script_writes",
+        "-ERR dynomite-mp: the keys of this script have an empty hash tag, so it may write only such keys; "
+        "see replicate_empty_tags",
+    ),
 )
 
 

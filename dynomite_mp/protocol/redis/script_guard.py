@@ -170,7 +170,7 @@ def may_see_position(text: bytes, args: Sequence[bytes]) -> bool:
 
 def hiding_position(text: bytes, database: int, positions: int) -> bytes:
     """Return a read-only script that does not see the `positions` keys of the log in its datastore."""
-    return _behind(WITHOUT_POSITION % (HIDING, database, positions), text)
+    return behind(WITHOUT_POSITION % (HIDING, database, positions), text)
 
 
 def needs_guard(text: bytes, args: Sequence[bytes], database: int) -> bool:
@@ -186,7 +186,7 @@ def guarded(text: bytes, database: int, hash_tag: bytes) -> bytes:
     tables = (b",".join(b"%b=1" % name for name in sorted(names)) for names in (ONE_DATABASE, OTHER_DATABASES))
     error = WIRE_ERRORS["script_needs_all_nodes"].text[1:].replace("{name}", "%s").encode()
     marks = [b"\\%03d" % byte for byte in hash_tag] or [b"", b""]
-    return _behind(GUARD % (*tables, error, database, *marks), text)
+    return behind(GUARD % (*tables, error, database, *marks), text)
 
 
 def may_flush(text: bytes, args: Sequence[bytes]) -> bool:
@@ -197,7 +197,7 @@ def may_flush(text: bytes, args: Sequence[bytes]) -> bool:
 def flushing_by_key(text: bytes, database: int) -> bytes:
     """Return the script with flushes that delete each key. `text` may have the guard, which then decides first."""
     error = WIRE_ERRORS["script_swaps_databases"].text[1:].encode()
-    return _behind(BY_KEY % (error, database, lua_text(RESERVED)), text)
+    return behind(BY_KEY % (error, database, lua_text(RESERVED)), text)
 
 
 def flushes_by_key(text: bytes) -> bool:
@@ -207,10 +207,10 @@ def flushes_by_key(text: bytes) -> bool:
 
 def flushing_by_database(text: bytes, args: Sequence[bytes], database: int, databases: int) -> bytes:
     """Return the script with a FLUSHALL that empties only the first `databases`, or `text` if it calls none."""
-    return _behind(BY_DATABASE % (database, databases), text) if b"flushall" in _may_call(text, args) else text
+    return behind(BY_DATABASE % (database, databases), text) if b"flushall" in _may_call(text, args) else text
 
 
-def _behind(code: bytes, text: bytes) -> bytes:
+def behind(code: bytes, text: bytes) -> bytes:
     begin = text.find(b"\n") + 1 if text.startswith(b"#!") else 0
     return text[:begin] + code + text[begin:]
 

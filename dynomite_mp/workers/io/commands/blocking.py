@@ -254,7 +254,7 @@ class BlockedClients:
         if context.compat.keys_in_one_step(form.keys) < 2:
             return b""
         names = [named(session.database, key) for key in form.keys]
-        if len(set(map(command_path.group_of, names))) > 1:
+        if len(set(map(command_path.group_of, names))) > 1 or context.mixes_local_keys(names):
             return b""
         if form.ids:
             return await self._attempt(session, form, *form.keys)

@@ -223,6 +223,13 @@ class CommandContext:
             keys = [b""] if session.database else [key for one, key in named_shards if not is_here or me in one.members]
         return next(filter(is_error, await asyncio.gather(*(self.ask(session, b"EXISTS", key) for key in keys))), b"")
 
+    def is_local(self, name: bytes) -> bool:
+        """Return whether the key's empty hash tag keeps it outside the replication log."""
+        return self.command_path.is_logged and token_of(self.config, name) is None
+
+    def mixes_local_keys(self, names: Sequence[bytes]) -> bool:
+        return len(names) > 1 and len(set(map(self.is_local, names))) > 1
+
     def _key_of_each_shard(self) -> dict[Shard, bytes]:
         assert self._topology is not None
         if not self._shard_keys:

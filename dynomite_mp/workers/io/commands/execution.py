@@ -19,9 +19,11 @@ from dynomite_mp.protocol.dnode.questions import OWN_NODE
 from dynomite_mp.protocol.redis import script_notes, script_rights, transactions
 from dynomite_mp.protocol.redis.commands import COMMANDS
 from dynomite_mp.protocol.redis.databases import named
+from dynomite_mp.protocol.redis.local_scripts import writing_only_local_keys
 from dynomite_mp.protocol.redis.refusals import BECAUSE, QUOTED, fate
 from dynomite_mp.protocol.redis.replies import NULLS, OK_LINE, array_of, elements_of, error_line, is_error, no_array
 from dynomite_mp.protocol.redis.requests import request
+from dynomite_mp.protocol.redis.script_guard import hiding_position
 from dynomite_mp.protocol.redis.transaction_commands import note_write
 from dynomite_mp.protocol.redis.transactions import Done
 from dynomite_mp.workers.base import DatastoreAddress
@@ -72,6 +74,8 @@ class Execution:
     def plan(self, command_id: int, words: list[bytes], database: int, protocol: int, is_once: bool) -> Rewrite | None:
         """Return the plan for a request, or None to send it unchanged. `is_once`: no other replica executes it."""
         name = COMMANDS[command_id - 1].name
+        if name == "eval" and (guarded := self._guarded(words, database)) is not words:
+            return self._single(guarded, database, protocol)
         if name == "eval":
             return self._single(words, database, protocol) if is_once and self._needs_notes() else None
         if name == "dyno:await":
@@ -80,8 +84,24 @@ class Execution:
         if name == "dyno:apply":
             return self._apply(words[2 + int(words[1]) :])
         if name == "dyno:unit":
-            return self._transaction(words[2 + int(words[1]) :], database, protocol, is_once)
+            how, watch, *requests = words[2 + int(words[1]) :]
+            if self._context.is_local(named(database, words[2])):
+                requests = list(map(self._guarded_request, requests))
+            return self._transaction([how, watch, *requests], database, protocol, is_once)
         return None
+
+    def _guarded(self, words: list[bytes], database: int) -> list[bytes]:
+        """Return a script that runs outside the replication log with its guard, and other requests unchanged."""
+        context = self._context
+        if not (_is_script(words) and words[3:] and words[2] != b"0" and context.is_local(named(database, words[3]))):
+            return words
+        text = writing_only_local_keys(words[1], context.config.hash_tag or b"")
+        return [words[0], hiding_position(text, database, context.positions), *words[2:]]
+
+    def _guarded_request(self, asked: bytes) -> bytes:
+        rules, inner = script_rights.opened(asked)
+        inner = request(*self._guarded(transactions.words_of(inner), 0))
+        return script_rights.closed(rules, inner) if rules else inner
 
     def refusal(self, row: str) -> Rewrite:
         return _answer(error_line(row))

@@ -49,6 +49,8 @@ class Queued:
 
     commands: list[tuple[Command, list[bytes]]] = field(default_factory=list)
     size_bytes: int = 0
+    database: int = 0
+    """That of the next command."""
     is_spoilt: bool = False
 
 

@@ -80,6 +80,7 @@ class Transactions:
         self._scripts = scripts
         self._channels = channels
         self._reply_to = reply_to
+        self._empty_tag = b"" if context.config.owns_empty_tags else context.config.hash_tag or b""
         self._watched: dict[Session, dict[Owner, Part]] = {}
         self.note_many: Callable[[int], None] = lambda _: None
         """Gets the number of a transaction's commands before they are handled, because that delays heartbeats."""
@@ -97,10 +98,22 @@ class Transactions:
             queued.is_spoilt = True
             queued.commands.clear()
             return error_line("transaction_too_large")
+        if self._empty_tag and not queued.database and self._mixes_local_keys(row, words):
+            queued.is_spoilt = True
+            return error_line("keys_span_nodes")
+        if row.name == "select" and isinstance(chosen := self._sessions.database_of(words[1]), int):
+            queued.database = chosen
         if row.name == "wait":  # nothing blocks within a transaction
             words = [words[0], b"0", words[2]]
         queued.commands.append((row, words))
         return b"+QUEUED\r\n"
+
+    def _mixes_local_keys(self, row: Command, words: list[bytes]) -> bool:
+        """Each replica would compute such a command's result from its own value of the local key."""
+        if row.split != "none" or row.resp3_shape == "script" or not [one for one in words if self._empty_tag in one]:
+            return False
+        keys = row.keys_of(words) if isinstance(row, Described) else frame_keys(request(*words)).keys
+        return self._context.mixes_local_keys(keys)
 
     def forget(self, session: Session) -> bytes:
         self._let_go(session, self._take_watches(session))
@@ -160,7 +173,7 @@ class Transactions:
     def _multi(self, session: Session, _words: list[bytes]) -> bytes:
         if session.queued:
             return b"-ERR MULTI calls can not be nested\r\n"
-        session.queued = Queued()
+        session.queued = Queued(database=session.database)
         return OK_LINE
 
     def _exec(self, session: Session, _words: list[bytes]) -> Verdict:

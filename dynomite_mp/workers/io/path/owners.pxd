@@ -43,5 +43,6 @@ cdef class Owners:
         return <uint32_t>((<uint64_t>(<uint32_t>(token * <uint32_t>0x9E3779B1)) * self.worker_count) >> 32)
 
     cdef bint token(self, const char* key, size_t n, uint32_t* token) noexcept
+    cdef bint has_empty_tag(self, const char* key, size_t n) noexcept
     cdef bytes address_of(self, TargetConn conn)
     cdef PeerOutConn peer(self, int node, uint32_t token)

@@ -43,6 +43,12 @@ cdef class Owners:
         token[0] = token_of(self.hash_kind, part, part_len)
         return part_len > 0 or n == 0 or self.owns_empty_tags
 
+    cdef bint has_empty_tag(self, const char* key, size_t n) noexcept:
+        cdef const char* part
+        cdef size_t part_len
+        hash_tag_span(key, n, self.tag_open, self.tag_close, &part, &part_len)
+        return n > 0 and part_len == 0
+
     cdef bytes address_of(self, TargetConn conn):
         """Peer address of the replica behind a connection."""
         cdef PeerOutConn peer

@@ -49,5 +49,6 @@ cdef class Placing:
 
     cdef int place(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place) except -2
     cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place,
-                        bint is_each) except -2
+                        bint is_each, bint separates) except -2
+    cdef bint mixes_local_keys(self, const char* p, RequestScan* scan, const CommandRow* row) noexcept
     cdef bint add_group(self, uint64_t group) noexcept

@@ -3,6 +3,9 @@
 This step comes between parsing and routing. It computes the token of the first key, the io worker that serves it, and
 the conflict class of a write. Keys may travel together if one io worker serves them and they have the same owners in
 every rack. This module neither sends nor splits requests.
+
+Invariant: with the replication log, a request that names a key with an owner never stays at this node because of
+another key's empty hash tag.
 """
 
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -47,7 +50,13 @@ cdef class Placing:
             return 0
         if found == 0:
             return 0
-        if not self.owners.token(p + key.off, key.len, &place.token):
+        cdef bint separates = (self.owners.is_logged and self.owners.has_tag and not self.owners.owns_empty_tags
+                               and not place.flags & WITH_LOCAL_ONLY and self.mixes_local_keys(p, scan, row))
+        cdef bint is_owned = self.owners.token(p + key.off, key.len, &place.token)
+        # A transaction or script that starts with an owned key runs at its leader, with all its keys.
+        if separates and row.split == SPLIT_NONE and not (self.owners.table.is_alone or (is_owned and row.is_planned)):
+            return E_SEVERAL_NODES
+        if not (is_owned or separates):
             place.is_unowned = True
             place.flags |= WITH_LOCAL_ONLY          # an empty hash tag stays at this node, as in Netflix Dynomite
         place.worker = self.owners.worker_of(place.token)
@@ -57,13 +66,30 @@ cdef class Placing:
         if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
             return 0
         if (row.access != ACCESS_WRITE and row.key_kind == KEYS_RANGE and row.first_key == 1 and row.last_key == -1
-                and self.owners.table.is_node_rack and self.owners.worker_count == 1 and not is_each):
+                and self.owners.table.is_node_rack and self.owners.worker_count == 1 and not (is_each or separates)):
             place.is_wide = place.has_several = scan.argc > 2   # all keys have the same owners: none is hashed
             return 0
-        return self.place_each(p, scan, row, place, is_each)
+        return self.place_each(p, scan, row, place, is_each, separates and row.split != SPLIT_NONE)
+
+    cdef bint mixes_local_keys(self, const char* p, RequestScan* scan, const CommandRow* row) noexcept:
+        """Return whether the request has both a key with an owner and one without."""
+        cdef Span key
+        cdef KeyWalk walk
+        cdef int64_t index
+        cdef bint has_owned = False, has_local = False
+        if row.key_kind == KEYS_RANGE and row.last_key == row.first_key:
+            return False
+        if self.protocol.walk_keys(&walk, p, scan, row) < 0:
+            return False
+        while self.protocol.walk_key(&walk, &key, &index):
+            if self.owners.has_empty_tag(p + key.off, key.len):
+                has_local = True
+            else:
+                has_owned = True
+        return has_owned and has_local
 
     cdef int place_each(self, const char* p, RequestScan* scan, const CommandRow* row, Place* place,
-                        bint is_each) except -2:
+                        bint is_each, bint separates) except -2:
         cdef Span key
         cdef KeyWalk walk
         cdef int64_t index
@@ -78,6 +104,8 @@ cdef class Placing:
             place.has_several = place.has_several or token != place.token
             group = (self.owners.table.signature(token, is_each) * self.owners.worker_count
                      + self.owners.worker_of(token))
+            if separates and self.owners.has_empty_tag(p + key.off, key.len):
+                group = ~group
             if not self.add_group(group):
                 return E_NO_MEMORY
             is_split = is_split or group != self.groups[0]
