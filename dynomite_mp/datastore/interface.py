@@ -240,6 +240,10 @@ class Datastore(Protocol):
     def is_full(self) -> bool: ...
 
     @property
+    def transaction_bytes(self) -> int:
+        """The server closes the connection if a transaction is larger; 0: no limit is known."""
+
+    @property
     def reading_bytes(self) -> int:
         """The size of the values that `page_values` is reading, if that can block the datastore for long."""
 

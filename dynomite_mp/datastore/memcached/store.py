@@ -281,6 +281,10 @@ class MemcacheStore:
         return {}
 
     @property
+    def transaction_bytes(self) -> int:
+        return 0
+
+    @property
     def reading_bytes(self) -> int:
         return 0
 

@@ -60,7 +60,7 @@ PERSISTENT: Final = b":-1\r\n"
 MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, which takes 8,000 arguments
 PAGE_BYTES: Final = 2 << 20
 NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
-LARGEST: Final = request(b"CONFIG", b"GET", b"proto-max-bulk-len")
+LIMITS: Final = [request(b"CONFIG", b"GET", name) for name in (b"proto-max-bulk-len", b"client-query-buffer-limit")]
 LARGEST_BYTES: Final = 512 << 20
 TOO_LARGE: Final = (
     b"ERR its DUMP has %d bytes; shorten it, or raise proto-max-bulk-len and client-query-buffer-limit of all replicas"
@@ -89,7 +89,7 @@ class RedisStore:
         self.partial_values = PartialValues(self._transactions, self._applier.keep_applying)
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
         self._is_near_limit = self._is_on_disk = self._can_evict = False
-        self._largest_bytes, self.reading_bytes = LARGEST_BYTES, 0
+        self._largest_bytes, self.reading_bytes, self.transaction_bytes = LARGEST_BYTES, 0, 0
         self._strays: list[bytes] = []
 
     @property
@@ -211,8 +211,8 @@ class RedisStore:
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
         sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
-        questions = request(b"PEXPIRETIME", RESERVED), LARGEST, *sections, *TRIAL[:-1], *PAGE_TRIAL, TRIAL[-1]
-        expiretime, largest, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
+        questions = request(b"PEXPIRETIME", RESERVED), *LIMITS, *sections, *TRIAL[:-1], *PAGE_TRIAL, TRIAL[-1]
+        expiretime, largest, buffer, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
         if is_error(trial.pop()):  # a refused DISCARD leaves the transaction open, and makes EXEC abort it
             yield Exchange(EXEC, 1)
         self._is_on_disk = b"\ndisk_" in persistence
@@ -220,7 +220,7 @@ class RedisStore:
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)
         self._transactions.may_journal = not any(map(is_error, trial[: -len(PAGE_TRIAL)]))
         self._has_page_commands = not any(reply.startswith(FORBIDDEN) for reply in trial[-len(PAGE_TRIAL) :])
-        self._note_largest(largest)
+        self._note_largest(largest, buffer)
         self._has_expiretime = not is_error(expiretime)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
@@ -235,8 +235,9 @@ class RedisStore:
         self._strays += record.strays if isinstance(record, JournalledRecord) else ()
         return record
 
-    def _note_largest(self, reply: bytes) -> None:
+    def _note_largest(self, reply: bytes, buffer: bytes) -> None:
         self._largest_bytes = _number(rb"len\r\n\$\d+\r\n", reply) or LARGEST_BYTES
+        self.transaction_bytes = _number(rb"limit\r\n\$\d+\r\n", buffer)
 
     def _read_policy(self, has_evicted: bool = False) -> Job[None]:
         (memory,) = yield Exchange(request(b"INFO", b"memory"), 1)
@@ -444,7 +445,7 @@ class RedisStore:
                 return [_failing(UNREADABLE % dump[1:-2])]
             payload = plain or text_of(dump)
             if len(payload) > self._largest_bytes:  # an operator may have raised the limit
-                self._note_largest(*(yield from ask([LARGEST])))
+                self._note_largest(*(yield from ask(LIMITS)))
             if len(payload) <= self._largest_bytes:  # otherwise RESTORE would close the connection
                 return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
             if not is_collection:

@@ -33,7 +33,7 @@ cdef class Batch:
     cdef public Keys journal
     cdef public Asked last_remote
     cdef public bint has_commands, is_sent
-    cdef public Py_ssize_t protocol, size_bytes, remote_writes
+    cdef public Py_ssize_t protocol, size_bytes, most_bytes, remote_writes
 
     cpdef add(self, Work work, origin, number, timestamp, reply, source)
     cpdef end_request(self, Asked asked)

@@ -14,6 +14,7 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS
 WORKS_MOST: Final = 1024
 KEYS_MOST: Final = 4096
 BYTES_MOST: Final = 4 << 20
+LIMIT_SHARE: Final = 16  # of the datastore's limit; the rest is for the last request, the probes and the record
 REMOTE_WRITES_MOST: Final = 4096
 """Far fewer than a shipper has in flight, so that the next ones are here when a transaction ends."""
 
@@ -39,7 +40,8 @@ class Unanswered:
 
 
 class Batch:
-    def __init__(self, started_us: int) -> None:
+    def __init__(self, started_us: int, limit_bytes: int = 0) -> None:
+        self.most_bytes = min(limit_bytes // LIMIT_SHARE or BYTES_MOST, BYTES_MOST)
         self.started_us = started_us
         self.works: list[Work] = []
         self.heads: list[tuple[int, int, int, bytes | None, int]] = []
@@ -88,7 +90,7 @@ class Batch:
     def has_room(self) -> bool:
         if self.remote_writes >= REMOTE_WRITES_MOST:
             return False
-        return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < BYTES_MOST
+        return len(self.works) < WORKS_MOST and len(self.journal) < KEYS_MOST and self.size_bytes < self.most_bytes
 
     def meets(self, overwrites: Sequence[Write], origin: int) -> bool:
         """Return whether another origin's request may write one of those keys."""

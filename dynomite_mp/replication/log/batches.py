@@ -151,7 +151,7 @@ class Batches:
         return batch
 
     def execute(self) -> Job[Batch]:
-        batch = Batch(self._env.wall_us())
+        batch = Batch(self._env.wall_us(), self._copy.datastore.transaction_bytes)
         if self._counts_by_node_clock:
             limit_deadlines(self.waiting, self._env, self._copy.datastore)
         self.running, first = batch, self.waiting[0]

@@ -43,6 +43,7 @@ from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
 
 RUN_MOST: Final = 256
+RUN_BYTES: Final = 64 << 20  # a datastore with a lower limit gets no runs, because a leader cannot divide one
 GIVE_UP_SILENCES: Final = 4  # without a leader for so long, requests are refused at once
 
 
@@ -134,7 +135,7 @@ class Coordinator:
         """Queue commands for the leader. After a write that is not blind, no later one is."""
         start = joined_end = self._take_blind(askers, commands) if kind == WRITE and level == AT_ANY else 0
         while start < len(askers):
-            if start >= joined_end and self._status is not None:
+            if start >= joined_end and self._status is not None and not 0 < self._env.transaction_bytes < RUN_BYTES:
                 joined_end = start + self._commands.joining(commands, start)
             pending = self._open if start < joined_end else None
             if pending is None or pending.kind != kind or pending.level != level or pending.protocol != protocol:

@@ -10,6 +10,7 @@ cdef class Environment:
     cdef public object remote, datacenter, host, limits, commands, irreplaceable, is_unlisted, outboxes, bulk, boot
     cdef public Peers peers
     cdef public str me
+    cdef public Py_ssize_t transaction_bytes
     cdef public double heartbeat_ms, now_ms, busy_until_ms, datastore_busy_until_ms
     cdef public int64_t clock_jumps, stepped_back_from_ms
     cdef public dict applied_us, outgoing

@@ -42,6 +42,7 @@ class Environment:
         self.busy_until_ms = 0.0
         self.datastore_busy_until_ms = 0.0
         """The same for the datastore. A request that merely arrives does not excuse a datastore that hangs."""
+        self.transaction_bytes = 0  # see Datastore; the other replicas are expected to have the same limit
         self.irreplaceable: set[str] = set()
         """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
         self.is_unlisted = False

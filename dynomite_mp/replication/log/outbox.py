@@ -140,8 +140,8 @@ class Outbox:
             room = self._count_without_deadline(commands.part(0, room), timestamp // 1000)
         writes = Writes()
         taken = self._env.commands.blind(commands.part(0, room), timestamp // 1000, writes) if timestamp else 0
-        if not taken:
-            return 0
+        if not taken or 0 < self._env.transaction_bytes < 2 * (writes.size_bytes + (run.size_bytes if run else 0)):
+            return 0  # an acknowledged run that no datastore takes would depose every leader
         if run is None:
             self._outboxes.serial += 1
             run = self.run = Pending(BLIND, AT_ANY, 0, Writes())

@@ -340,6 +340,7 @@ class Replica(Jobs):
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:
                 self._set_readable(False)
+        self._env.transaction_bytes = copy.datastore.transaction_bytes
         strays = copy.datastore.take_strays()
         if strays and copy.has_position and (copy.dirty or not self._has_opened):  # else it has seen the script's reply
             self._host.on_strays(strays)

@@ -64,3 +64,17 @@ def test_health_names_a_value_that_exceeds_the_query_buffer():
             client.send("SET", "large", os.urandom(2 << 20))
             health = partial(leader.command, "health", "--conf", str(leader.conf_path))
             wait_for(lambda: "client-query-buffer-limit" in health().stdout, 60, "the warning")
+
+
+def test_acknowledged_sets_arrive_although_together_they_exceed_the_query_buffer(redis_8):
+    def with_redis_8(nodes):
+        for node in nodes:
+            node.environ["PATH"] = str(Path(redis_8).parent)
+
+    with log_stage(prepare=with_redis_8, datastore_config=["client-query-buffer-limit 1mb"], **PATIENT) as stage:
+        leader, follower, _ = leader_first(stage.cluster)
+        with at_level(follower, "DC_ONE") as client, leader.store() as store:
+            assert client.call("INCR", "n") == 1
+            store.call("CLIENT", "PAUSE", 1000, "WRITE")
+            assert {client.call("SET", at, b"v" * 8000) for at in range(400)} == {b"OK"}
+            wait_for(lambda: store.call("EXISTS", *range(400)) == 400, 30, "all keys at the leader")
