@@ -31,7 +31,7 @@ SLICE_ENTRIES: Final = 4  # more than clients append between two slices
 SLICE_WRITES: Final = 256
 SLICE_WRITES_ON_DISK: Final = 96  # each also costs a row in the scratch file, and later one in the table
 EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes of their keys
-DROPPED_AT_ONCE: Final = 20_000  # writes
+DROPPED_AT_ONCE: Final = 5000  # writes
 KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
 LOADED_PER_PAUSE: Final = 5000
 
