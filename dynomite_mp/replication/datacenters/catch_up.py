@@ -116,6 +116,11 @@ class CatchUp:
     def holds_entries(self) -> bool:
         return self._has_begun_fill or (self._round is not None and self._round.mode is Mode.FILLS)
 
+    @property
+    def fills(self) -> bool:
+        """Whether a full sync is running that can end without a commit. The first commit gives a log its id."""
+        return self._round is not None and self._round.mode is Mode.FILLS and bool(self._copy.ballot.log_id)
+
     def replaces(self, origin: int, number: int) -> bool:
         return self._round is not None and self._round.replaces(origin, number)
 

@@ -93,7 +93,7 @@ class Peering:
         self._complete: Seen = {}  # it has all writes up to these numbers, because no entry before the next one is sent
         self._repeated: list[Asked] = []  # they are merged already, and only need a reply
         self._awaiting: list[Asked] = []
-        self._has_begun = False
+        self._has_begun = self.fills_alone = False
         self._begins_with = self._last_page = 0  # entries
         self._fork: int | None = None  # another datacenter has merged other entries behind this one
         self._inherited = copy.log.last  # the last entry of earlier leaders
@@ -317,8 +317,9 @@ class Peering:
 
     @property
     def has_page(self) -> bool:
-        """A page waits for the commit of the one before, so that followers keep up."""
-        if (page := self.catch_up.next_page) is None or self._copy.commit < self._last_page or not self.origin:
+        """A page waits for the commit of the one before, so that followers keep up, unless they wait for the fill."""
+        is_due = self._fork is None if self.fills_alone else self._copy.commit >= self._last_page and self.origin
+        if (page := self.catch_up.next_page) is None or not is_due:
             return False
         place, seen = page
         return seen is None or self.history.read_some(place, seen, may_skip=False)

@@ -129,14 +129,15 @@ class Leader:
             for one, status in statuses.items()
             if one != self._env.me and status.is_member and status.epoch == self.term
         )
-        self._env.has_update |= self.admission.update(statuses, self._env.now_ms, self._env.limits.timeout_ms)
+        fills = self.exchange is not None and self.exchange.catch_up.fills
+        self._env.has_update |= self.admission.update(statuses, self._env.now_ms, self._env.limits.timeout_ms, fills)
         if 1 + sum(able) >= self._majority:
             self._quorum_ms = self._env.now_ms
         # A datastore that reconnects counts as absent no sooner than a node that is silent.
         has_quorum = self.is_elected and self._env.now_ms < self._quorum_ms + self._env.limits.silence_ms
-        if has_quorum != self.has_quorum:
-            self.has_quorum, self._env.has_update = has_quorum, True
+        self.has_quorum, self._env.has_update = has_quorum, self._env.has_update or has_quorum != self.has_quorum
         if self.exchange is not None and self._first:
+            self.exchange.fills_alone = self.admission.awaits_fill and not has_quorum
             self.exchange.find_receivers()
             self._release()
         self._drop([member for member in self.in_sync if member not in statuses or not statuses[member].is_open])
