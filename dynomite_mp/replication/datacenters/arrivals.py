@@ -48,6 +48,7 @@ from dynomite_mp.protocol.log.entries import (
     remembered,
     unpack,
 )
+from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, judge
@@ -100,6 +101,7 @@ class Arrivals:
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
         self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides are missing a skipped write
         self._sender: Arrived | None = None
+        self.sender_status: RemoteStatus | None = None
         self._marks: dict[bytes, Marks] = {}
 
     @property
@@ -316,7 +318,7 @@ class Arrivals:
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
         if marks := self._marks.get(key):
             known = joined(seen, {entry.origin: entry.number})
-            if marks.unseen(known):  # those writes cannot be repeated on top of it, so a later value must have them
+            if self._may_get(marks.unseen(known)):  # they cannot be repeated on top of it, so a later value needs them
                 request = entry.place, is_needed and key in self._missing.keys, WHOLE
                 # Each answer goes to all datacenters, so a request for each value would double their number.
                 if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
@@ -339,6 +341,12 @@ class Arrivals:
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
         return [(self._repeated(value, standing), timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+
+    def _may_get(self, missing: Sequence[Mark]) -> bool:
+        """Return whether the sender is missing writes that its next value may have. A sender that waits for an operator
+        gets no writes of unknown keys. Its later catch-up compares all keys, and sends the results."""
+        is_waiting = self.sender_status is not None and self.sender_status.catching_up == CatchingUp.WAITS
+        return bool(missing) and not (is_waiting and any(not one.clock for one in missing))
 
     def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
         """Return the writes of a whole value, followed by the writes that it is missing."""

@@ -448,6 +448,7 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
+        arrivals.sender_status = self._by_place[place].status
         if page is None:
             return (yield from arrivals.merge(entry, runs, marks)) + arrivals.delete_unordered(entry, writes)
         is_last, values = page
