@@ -37,7 +37,7 @@ from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.late_deadlines import SLOW_MS, corrected_deadlines
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
-from dynomite_mp.datastore.redis.unknown_effects import derived_from, with_values, written_by
+from dynomite_mp.datastore.redis.unknown_effects import derived_from, unknown_if_local, with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.function_scripts import functions_in
@@ -396,6 +396,7 @@ cdef class RedisExecutor:
     cdef int finish_calls(self, Plan plan, Calls calls, EntryKeys entry) except -1:
         cdef Writes writes = calls.writes
         cdef list strays = []
+        cdef bint has_local = False
         cdef Keys declared = Keys.__new__(Keys)
         cdef WriteView write
         cdef Py_ssize_t at = 0, index
@@ -410,6 +411,10 @@ cdef class RedisExecutor:
                 if declared.find(write.keys[index].p, write.keys[index].n) < 0 and not self.owns(
                         key := bytes_of(&write.keys[index])):
                     strays.append(key)
+                elif write.key_count > 1 and write.kind != KIND_OVERWRITE:
+                    has_local = has_local or not self.owns(bytes_of(&write.keys[index]))
+        if has_local:
+            writes = as_writes(unknown_if_local(writes.listed(), self.owns))
         if strays:
             writes = as_writes(without_keys(writes.listed(), set(strays)))
             move_attempts(plan, calls.writes, writes)

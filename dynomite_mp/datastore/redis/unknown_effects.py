@@ -19,7 +19,18 @@ from collections.abc import Callable, Iterable, Sequence
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.redis import key_conflicts  # not by name: the compiled executor imports this module
 from dynomite_mp.datastore.redis.swaps import in_others, swapped_by
-from dynomite_mp.protocol.log.entries import CANCELLED, COMMAND, EXPECT, KEYS, KIND, RELOAD, REPLAY, Write
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
+    COMMAND,
+    DATABASE,
+    EXPECT,
+    KEYS,
+    KIND,
+    MODIFY,
+    RELOAD,
+    REPLAY,
+    Write,
+)
 from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 Values = Callable[[Iterable[bytes], bool, int], Job[list[Write]]]
@@ -36,6 +47,13 @@ def derived_from(keys: set[bytes], operations: Sequence[Sequence[Write]]) -> set
         if not found.isdisjoint(write[KEYS]):
             found.update(written_by(write))
     return found
+
+
+def unknown_if_local(writes: Sequence[Write], owns: Callable[[bytes], bool]) -> list[Write]:
+    """Mark the results of commands that use a key with an empty hash tag. Each replica has its own value of that."""
+    are_local = (one[KIND] == MODIFY and len(one[KEYS]) > 1 and not all(map(owns, one[KEYS])) for one in writes)
+    pairs = zip(writes, are_local, strict=True)
+    return [(RELOAD, one[DATABASE], tuple(written_by(one)), b"", b"", 0) if local else one for one, local in pairs]
 
 
 def _replaces_target(write: Write) -> bool:

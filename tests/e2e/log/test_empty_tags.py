@@ -73,3 +73,12 @@ def test_a_script_still_uses_local_keys_and_sees_no_position(client):
 def test_a_transaction_that_starts_with_an_ordinary_key_runs_at_its_leader(cluster, client):
     assert many(client, [MULTI, ("SET", "k", "new"), ("SET", LOCAL, 1), EXEC])[-1] == [b"OK"] * 2
     await_everywhere(cluster, b"new")
+
+
+@pytest.mark.parametrize("call", [("RENAME", LOCAL, "k"), ("BITOP", "OR", "k", LOCAL), ("COPY", LOCAL, "k", "REPLACE")])
+def test_followers_get_what_a_script_has_computed_from_a_local_key(cluster, call):
+    for number, node in enumerate(nodes := leader_first(cluster)):
+        assert node.call("SET", LOCAL, number) == b"OK"
+    assert nodes[0].call("EVAL", CALL, 2, "k", LOCAL, "SET", "k", "old") == b"OK"
+    nodes[0].call("EVAL", CALL, 2, "k", LOCAL, *call)
+    await_everywhere(cluster, b"0")
