@@ -538,8 +538,9 @@ class Source:
 
     def _values(self, fetch: Fetch) -> Job[list[Write]]:
         datastore, keys = self._copy.datastore, [key for key in fetch.keys if not key.startswith(RESERVED)]
-        if fetch.only_missing:
-            keys = yield from datastore.missing(keys)
+        if fetch.only_missing:  # this source's own scan omits hashes if their last fields with deadlines have expired
+            hashes = (yield from datastore.expiring(keys, -1)) if fetch.which == Keys.EXPIRING else []
+            keys = [*(yield from datastore.missing(keys)), *hashes]
         elif fetch.scan:  # the others stay dirty, and the receiver asks for them again
             keys = keys[: (yield from fitting(datastore, keys))]
         if fetch.fields:

@@ -1,9 +1,20 @@
 """Sets a replica's own values aside before they are replaced by ones that may not be newer."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import CHECKPOINT, DEADLINE, KIND, SEQ_BITS, TIMESTAMP, WRITES, Entry, Write
+from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
+    COMMAND,
+    DEADLINE,
+    KIND,
+    RESERVED,
+    SEQ_BITS,
+    TIMESTAMP,
+    WRITES,
+    Entry,
+    Write,
+)
 from dynomite_mp.protocol.log.messages import Values
 from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.shipper import by_first_key
@@ -47,10 +58,27 @@ def set_aside_missing(env: Environment, copy: LocalCopy, page: Values, *, doubts
     datastore, is_filling = copy.datastore, page.origins.get(slot(Slot.FILL), 0) % 2
     accepted_at = divmod(page.origins.get(slot(Slot.EXPIRED), 0), 1 << SEQ_BITS)
     may_miss_keys = is_filling or doubts_clock or (not copy.has_position and accepted_at > copy.ballot.floor)
-    if may_miss_keys and not (env.limits.is_cache or datastore.evicts) and (keys := deleted_by(datastore, page.writes)):
+    if not may_miss_keys or env.limits.is_cache or datastore.evicts:
+        return
+    if any(accepted_at) or page.clock_ms > env.wall_ms() + 2 * env.limits.skew_ms:
+        yield from _set_aside_hashes(env, copy, by_first_key(existing(datastore, page.writes)))
+    if keys := deleted_by(datastore, page.writes):
         keys = keys if is_filling else (yield from datastore.expiring(keys, LATEST_MS))
         after_ms = env.wall_ms() + 2 * env.limits.skew_ms
         yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
+
+
+def _set_aside_hashes(env: Environment, copy: LocalCopy, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
+    """Keep the hashes that may have lost fields at the source. Dumps of equal hashes can differ in their order, so the
+    sizes decide. With a position, the replica has all the source's writes, and only a larger hash has more."""
+    keys = yield from copy.datastore.expiring([key for key in theirs if not key.startswith(RESERVED)], 0)
+    while keys:
+        count = yield from fitting(copy.datastore, keys)
+        for key, ours in by_first_key((yield from copy.datastore.values(keys[:count], False, env.wall_ms()))).items():
+            more_bytes = sum(len(one[COMMAND]) for one in ours) - sum(len(one[COMMAND]) for one in theirs[key])
+            if more_bytes > 0 or (more_bytes and not copy.has_position) or len(theirs[key]) > len(ours):
+                set_aside(ours, env, are_conflicts=True)
+        del keys[:count]
 
 
 def keeps_prior_values(env: Environment, copy: LocalCopy) -> bool:
