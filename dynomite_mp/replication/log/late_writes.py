@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import REPEATED_MOST, Attempts
 from dynomite_mp.protocol.log.entries import (
+    COMMAND,
     DATABASE,
     KEYS,
     KIND,
@@ -41,6 +42,7 @@ from dynomite_mp.replication.log.scans import Scan
 
 log = logging.getLogger("dynomite_mp.io")
 
+WRITE_BYTES, LIMIT_SHARE = 64, 0.8  # the server's overhead for a command; the rest of its limit is for the record
 KEPT_US: Final = 1_000_000
 READ_AT_ONCE_BYTES: Final = 16 << 10  # for one request; beyond that, one pass serves all that wait
 
@@ -62,6 +64,12 @@ def set_aside(writes: Sequence[Write], env: Environment, are_conflicts: bool = F
     env.host.count("log_incomplete_merges")
     keys = [write[KEYS][0] for write in writes]
     log.error("old writes are set aside; run `dynomite-mp recover`: %.200r", keys)
+
+
+def exceeds_transaction(writes: Sequence[Write], env: Environment, used_bytes: int = 0) -> bool:
+    """Return whether the datastore would close the connection. A late write is sent to one leader after another."""
+    size_bytes = used_bytes + sum(len(write[COMMAND]) + WRITE_BYTES for write in writes)
+    return 0 < env.transaction_bytes * LIMIT_SHARE < size_bytes
 
 
 def set_aside_unordered(blind: Request, acknowledged: Acknowledgement, kept: Sequence[Write], env: Environment) -> None:
@@ -231,4 +239,9 @@ class LaterWrites:
         if histories.moved:
             set_aside(histories.moved, env)
         histories.drop_overwritten(overwritten_us)
-        return histories.merged(losing, max(when for _, when, _, _ in later) // 1000), later
+        merged = histories.merged(losing, max(when for _, when, _, _ in later) // 1000)
+        if exceeds_transaction(merged, env):
+            met = {key for *_, own in later for write in own for key in write[KEYS] or keys}
+            set_aside([one for one in writes if one[KEYS][0] in met], env)
+            return [one for one in writes if one[KEYS][0] not in met and one[KEYS][0] not in losing], []
+        return merged, later

@@ -39,7 +39,7 @@ from dynomite_mp.replication.datacenters.write_times import clock_at
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.environment import COMMANDS_PER_MS, Environment
 from dynomite_mp.replication.log.history import LOADED_AT_ONCE, Merge
-from dynomite_mp.replication.log.late_writes import set_aside
+from dynomite_mp.replication.log.late_writes import exceeds_transaction, set_aside
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import RENEWED, Lifetime
@@ -187,6 +187,9 @@ class Merges:
                 if (cost := merge.cost_of(operation[WRITES])) > MANY_COMMANDS:
                     self._env.note_many(min(cost, REPEATED_MOST))
                 writes, keys = merge.writes_for(operation, present, lifetimes, batch.started_us // 1000)
+                if exceeds_transaction(writes, self._env, batch.size_bytes):
+                    merge.set_aside += [one for one in operation[WRITES] if one[KEYS] and one[COMMAND]]
+                    writes = []
                 if writes:
                     batch.remote_writes += cost // READ_PER_WRITE
                     yield from self._copy.datastore.pause() if cost > MANY_COMMANDS else ()
@@ -284,6 +287,9 @@ class Merges:
                 own = [rules.miss(key)]
             elif rules and timestamp and key in evicted:  # the other datacenters' items would miss that write
                 own = own or [rules.miss(key)]
+            if exceeds_transaction(own, self._env, batch.size_bytes):
+                batch.wanted[request.number].append(key)
+                continue
             if own:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
             if is_conflict and _drops_writes(merge, values, value[0], datastore, takes=bool(own)):

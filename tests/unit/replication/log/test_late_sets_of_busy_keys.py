@@ -96,3 +96,20 @@ def test_many_copies_get_the_value_of_their_time(targets):
     world.run(2)
     assert [int(stored(leader, f"t{at}")) for at in range(targets)] == list(range(1201 - targets, 1201))
     assert repeated_by(leader) < 1000
+
+
+@pytest.mark.parametrize("is_partition", [False, True], ids=["outbox", "partition"])
+def test_a_set_is_set_aside_if_the_repeated_writes_exceed_the_query_buffer(is_partition):
+    world = started()
+    leader, first, _ = leader_first(world)
+    leader.node._env.transaction_bytes = 10_000
+    deliver = partition(world, [first.member]) if is_partition else delay_overwrites(first)
+    world.run(2 * is_partition)
+    for key in ("k", "quiet"):
+        ask(first, "SET", key, 5)
+    for _ in range(12):
+        ask(leader, "APPEND", "k", "x" * 1000, level="DC_QUORUM")
+    deliver()
+    world.run(2)
+    assert (stored(leader, "k"), stored(leader, "quiet")) == (b"x" * 12_000, b"5")
+    assert world.counts["log_incomplete_merges"] == 1
