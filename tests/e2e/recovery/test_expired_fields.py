@@ -29,4 +29,4 @@ def test_a_returning_replica_saves_and_drops_the_last_field_with_a_deadline(redi
         wait_for(lambda: any("no replica is sure" in node.log() for node in others), 30, "the expiry to be accepted")
         absent.start()
         wait_for(lambda: stored(absent, "HKEYS", "h") == [b"kept"], 30, "the reload")
-        assert b"expiring" in (absent.data_dir / "set-aside-conflicts").read_bytes()
+        assert b"expiring" in (absent.directory / "data" / "set-aside-conflicts").read_bytes()
