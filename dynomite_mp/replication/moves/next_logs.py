@@ -26,6 +26,7 @@ from dynomite_mp.replication.datacenters.origins import (
     remote_origins,
     slot,
 )
+from dynomite_mp.replication.datacenters.rounds import awaits_keys
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.replica import Replica
@@ -44,7 +45,10 @@ def is_settled(replica: Replica, lost: Collection[str]) -> bool:
         return False
     if not isinstance(leader := replica.role, Leader):
         return True
-    return all(_follows(leader, one) and one.confirmed >= replica.copy.log.last for one in _shippers(leader, lost))
+    copy, shippers = replica.copy, _shippers(leader, lost)
+    if not copy.datastore.flush_rules and any(one.status and awaits_keys(one.status, copy.origins) for one in shippers):
+        return False  # the next log would not know that keys have expired early
+    return all(_follows(leader, one) and one.confirmed >= copy.log.last for one in shippers)
 
 
 def _follows(leader: Leader, shipper: Shipper) -> bool:

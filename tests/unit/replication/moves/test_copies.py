@@ -208,3 +208,21 @@ def test_a_prepared_position_is_void_if_its_node_has_lost_the_map_and_taken_writ
     assert world.run(60, world.is_settled), described(world)
     assert {b"new" in keys for keys in world.contents(None).values()} == {bool(remote)}
     assert remote or any(name[0].startswith("set aside") and b"precious" in name[1] for name in world.counts)
+
+
+def test_the_switch_waits_until_a_datacenter_has_its_early_expired_keys_again(monkeypatch):
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.catch_up.has_expired_keys", lambda *_: False)
+    world = filled(remote=[(1, 1)])
+    first, *_, remote = world.members
+    assert runs.ask(first, "SET", "expiring", "v", "EX", 100, level="DC_QUORUM") == b"OK"
+    assert world.run(10, world.is_settled)
+    world.change(add=[("dc1", "r9")], rate=0)
+    assert world.run(10, lambda: remote.mover.map.is_paused, every_us=0)
+    remote.clock_offset_us = 120_000_000
+    remote.store.execute([b"SCAN", b"0"], remote.wall_us() // 1000)
+    world.run(0.11)
+    remote.clock_offset_us = 0
+    world.run(4)
+    monkeypatch.undo()  # the reload begins late
+    assert world.run(60, world.is_settled), described(world)
+    assert all(b"expiring" in keys for keys in world.contents(None).values())
