@@ -80,10 +80,10 @@ class Batches:
         self._executor = copy.datastore.executor(shard.members.index(env.me) + 1 if is_isolated else 0)
         self.take_unlogged_reads = self._executor.take_unlogged_reads
         self._stored = StoredReplies(copy)
-        self._began_us = env.host.wall_us()
-        self._overwrites = Overwrites(copy.log, self._began_us, copy.unlogged)
+        self._began = began_us, _ = env.host.wall_us(), copy.log.last + 1
+        self._overwrites = Overwrites(copy.log, began_us, copy.unlogged)
         self._unlogged = UnloggedOverwrites(copy, is_isolated=is_isolated)
-        self._later = LaterWrites(copy, self._began_us)
+        self._later = LaterWrites(copy, began_us)
         self._missed: dict[int, MissedWrites] = {}  # by origin
         self._needs_log: dict[int, int] = {}  # by origin: the last blind request for which the log must be read
         self._positions = Positions(env, shard, copy)
@@ -279,7 +279,7 @@ class Batches:
         missed = self._missed.get(origin)
         if missed is None or not missed.covers(request):
             waiting = [one.request for one in self.waiting if one.origin == origin]
-            missed = self._missed[origin] = MissedWrites(self._copy, origin, waiting, self._began_us)
+            missed = self._missed[origin] = MissedWrites(self._copy, origin, waiting, self._began)
         return missed.read_some(self._later.recent)
 
     def _is_recent(self, origin: int, blind: Request) -> bool:

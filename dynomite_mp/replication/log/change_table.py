@@ -11,6 +11,7 @@ from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     COMMAND,
     EXPECT,
+    FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     MODIFY,
@@ -96,7 +97,8 @@ class ChangeTable(RebasedChanges):
         for key, row in self.get(rows.keys() - latest).items():
             latest[key] = row.replaced_seq, row.replaced_us
             quorum.setdefault(key, row.quorum_seq)
-        return {key: Change(*row[:5], *latest.get(key, (0, 0)), quorum.get(key, 0)) for key, row in rows.items()}
+        added = {key: (*latest.get(key, (0, 0)), quorum.get(key, 0)) for key in rows}
+        return {key: Change(*row[:5], *added[key], row.source, row.other_seq) for key, row in rows.items()}
 
     def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
         """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""
@@ -149,6 +151,9 @@ def _is_merged(operation: Operation) -> bool:
 
 def _merged_row(seq: int, operation: Operation, before: Change) -> Change:
     timestamp = max(operation[TIMESTAMP], before.timestamp)
-    if operation[SOURCE] > AT_ONE or operation[REPLY] != BLIND_REPLY:
+    if (source := operation[SOURCE]) > FROM_REMOTE_VALUE:
+        other_seq = before.other_seq if before.source == source else before.seq
+        return Change(seq, timestamp, source=source, other_seq=other_seq)
+    if source > AT_ONE or operation[REPLY] != BLIND_REPLY:
         return Change(seq, timestamp)
     return Change(seq, timestamp, b"", operation[ORIGIN], before.exact_us)

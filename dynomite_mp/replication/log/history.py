@@ -96,7 +96,6 @@ class Merge:
         self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
         self.shared = SharedRequests()
         self._since, self._first = since, copy.log.first
-        self._oldest_us = UNLIMITED  # of the writes in the log
         self.is_complete = since + 1 >= copy.log.first
         if copy.datastore.flush_rules and not self.is_complete:
             rows = copy.log.changes.get([ALL_KEYS]).values()
@@ -139,8 +138,6 @@ class Merge:
         self.shared.note(entry)
         for _, _, stamped, reply, writes, source in entry.operations:
             timestamp = wall_time(entry, stamped, source)
-            if self._oldest_us == UNLIMITED and timestamp:
-                self._oldest_us = timestamp
             has_no_new_write = source == FROM_REMOTE_VALUE and not timestamp  # see write_times.py
             has_no_new_write |= source > FROM_REMOTE_VALUE and reply == RENEWED
             if has_no_new_write or (timestamp < self._concurrent_us and source != self._source):
@@ -426,7 +423,7 @@ class Merge:
 
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
-        return self.has_unknown_writes and 0 < timestamp < self._oldest_us
+        return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
 
     def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
@@ -434,6 +431,7 @@ class Merge:
         key = write[KEYS][0]
         rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
         own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
+        own = Change(0, 0) if own.source == self._source and own.other_seq <= self._since else own
         if own.replaced_after(self._since) > timestamp:
             return False  # it is dropped
         is_overtaken = write[KIND] == OVERWRITE and own.seq > self._since and own.timestamp > timestamp
@@ -460,7 +458,7 @@ class Merge:
             return merged
         if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged
-        latest_us = max(row.timestamp if row.seq < self._first else 0, self._oldest_us if may_be_any else 0)
+        latest_us = max(row.timestamp if row.seq < self._first else 0, self.scan.known_us if may_be_any else 0)
         return rules.beside_unknown(merged, latest_us > timestamp)
 
     def keeps_replaced(self, key: bytes, theirs_us: int, *, takes: bool) -> bool:

@@ -32,7 +32,7 @@ from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
 from dynomite_mp.replication.log.change_table import rows_about
 from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.key_histories import KeyHistories
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -83,7 +83,7 @@ def set_aside_unordered(blind: Request, acknowledged: Acknowledgement, kept: Seq
 class MissedWrites:
     """The log's writes of an outbox's keys, for overwrites that are older than what the leader keeps in memory."""
 
-    def __init__(self, copy: LocalCopy, origin: int, waiting: Sequence[Request], began_us: int) -> None:
+    def __init__(self, copy: LocalCopy, origin: int, waiting: Sequence[Request], began: tuple[int, int]) -> None:
         outbox = [one for one in waiting if one.kind == BLIND]
         since = min(one.since for one in outbox)
         self.scan = Scan(since, since)
@@ -104,8 +104,7 @@ class MissedWrites:
             for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader checkpoints nothing
             for key in overwritten
         }
-        self.known_us = began_us
-        """The log has every write from this time on."""
+        self._began_us, self._began_at = began  # the leader's start, and its first entry
 
     def covers(self, request: Request) -> bool:
         return request.number in self._next_us
@@ -120,8 +119,7 @@ class MissedWrites:
         for entry in self.scan.next_entries(log):
             if entry.seq > last + 1:  # the table of changed keys stands for all before a gap
                 self.overtaking = Overtaking(self._copy.datastore, self._origin, self._outbox)
-            last, times = entry.seq, [one[TIMESTAMP] for one in entry.operations if one[TIMESTAMP]] or [entry.clock]
-            self.known_us = min(self.known_us, max(times) or self.known_us)
+            last = entry.seq
             self.overtaking.read(entry, attempts.get(entry.seq, {}))
             operations = () if self._keys.isdisjoint(entry.keys) else filter(itemgetter(TIMESTAMP), entry.operations)
             for origin, _, timestamp, reply, writes, _ in (*operations, *checkpointed_in(entry)):
@@ -155,7 +153,9 @@ class MissedWrites:
             if acknowledged.loses_to(blind) or (one.seq > since and one.exact_us > acknowledged.likely_us):
                 losing.add(key)
         losing = {key for key in keys if not losing.isdisjoint(rows[key])}
-        if since < self._copy.log.acknowledged_after and acknowledged.latest_us < self.known_us:
+        unknown_through = self._copy.log.acknowledged_after
+        known_us = min(self.scan.known_us, self._began_us if unknown_through <= self._began_at else UNLIMITED)
+        if since < unknown_through and acknowledged.latest_us < known_us:
             decided = losing | self.overwritten(keys, acknowledged)
             if undecided := [write for write in writes if write[KEYS][0] not in decided]:
                 set_aside(undecided, env)

@@ -96,6 +96,9 @@ class Change(NamedTuple):
     """The entry and the timestamp of the last write that has replaced the value."""
     quorum_seq: int = 0
     """The last entry with a write that is acknowledged only when it is committed."""
+    source: int = 0
+    other_seq: int = 0
+    """If the last write is from a hand-over: its source, and the last entry with a write from anywhere else."""
 
     def replaced_after(self, seq: int) -> int:
         """Return `replaced_us` if that write is behind the entry, and otherwise 0."""

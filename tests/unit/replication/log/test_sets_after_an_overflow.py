@@ -109,7 +109,7 @@ def test_only_a_write_of_the_key_counts(later, loses, is_one_page):
         log.append([entry], [pack(entry)])
         assert is_one_page or log.index(log.last)
     overflow(log)
-    missed = MissedWrites(copy, 8, [Request(1, BLIND, 0, 0, [SET], since, 100)], 0)
+    missed = MissedWrites(copy, 8, [Request(1, BLIND, 0, 0, [SET], since, 100)], (0, copy.log.last))
     assert bool(missed.outdated([SET], Acknowledgement(8, since, 100, 0), None)) == loses
     hand_over = Merge(copy, copy.scratch(), 1 << 20, 8, since, 100)
     assert hand_over.winning([SET], {b"k": 100}) == ([] if loses else [SET])

@@ -1,0 +1,69 @@
+"""Old writes at a leader whose log and table of changed keys no longer reach back to them."""
+
+import pytest
+
+from tests.sim.log.runs import ask, settle, started
+from tests.sim.log.scripts import delay_overwrites, leader_first, partitioned, replica_of, stored
+
+KEYS = [f"k{number}" for number in range(80)]
+
+
+def drop_history(machine):
+    log = replica_of(machine).copy.log
+    log.make_room(log.last + 1, 0)
+
+
+@pytest.fixture
+def one_page_at_a_time(monkeypatch):
+    monkeypatch.setattr("dynomite_mp.replication.log.hand_over.BYTES_IN_FLIGHT", 1)
+
+
+def test_a_merged_write_does_not_make_the_following_ones_count_as_recent(one_page_at_a_time):
+    world, leader, alone, heal = partitioned("SET first 1")
+    for key in KEYS:
+        ask(alone, "GETSET", key, "old")
+    world.run(0.5)
+    for key in KEYS:
+        ask(leader, "SET", key, "new", level="DC_QUORUM")
+    ask(leader, "SET", "other", 1, level="DC_QUORUM")
+    log = replica_of(leader).copy.log
+    world.run(0.1)
+    log.reset(log.terms, log.last)
+    heal()
+    settle(world)
+    assert {stored(leader, key) for key in KEYS} == {b"new"}
+
+
+def test_a_set_from_the_term_of_this_leader_is_set_aside_too():
+    world = started()
+    leader, first, _ = leader_first(world)
+    world.run(0.5)
+    deliver = delay_overwrites(first)
+    ask(first, "SET", "k", "old")
+    world.run(0.1)
+    for key in ("k", "other", "other"):
+        ask(leader, "SET", key, "new", level="DC_QUORUM")
+    world.run(12)
+    drop_history(leader)
+    deliver()
+    world.run(2)
+    assert stored(leader, "k") == b"new" and world.counts["log_incomplete_merges"]
+
+
+def test_the_next_leader_does_not_take_the_first_part_of_a_merge_for_a_conflict(one_page_at_a_time):
+    world, leader, alone, heal = partitioned("SET first 1")
+    for _ in range(200):
+        ask(alone, "APPEND", "k", "x")
+    heal()
+    (other,) = (one for one in world.machines.values() if one not in (leader, alone))
+    assert world.run(5, lambda: len(stored(other, "k") or b"") > 40, every_us=0)
+    leader.kill()
+    world.run(0.01)
+    log = replica_of(other).copy.log
+    while not log.index(log.last):
+        pass
+    drop_history(other)
+    world.run(2)
+    leader.start()
+    settle(world)
+    assert len(stored(other, "k")) == 200
