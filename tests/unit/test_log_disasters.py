@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from tests.sim.log import foundings, power_cuts, wrong_clocks
+from tests.sim.log import foundings, mixed_levels, power_cuts, wrong_clocks
 from tests.sim.log.disasters import problems_of
 from tests.sim.log.mutants import RECOVERY_MUTANTS
 
@@ -62,3 +62,7 @@ def test_a_sync_saves_the_keys_that_a_wrong_clock_has_expired_at_the_other_repli
 @pytest.mark.parametrize("seed", [1059, 1479, 1533, 1617])
 def test_a_follower_saves_the_keys_from_before_the_log_that_a_checkpoint_or_a_reload_replaces(seed):
     assert not foundings.problems_of(seed)
+
+
+def test_no_write_at_dc_one_is_lost_or_undoes_a_later_quorum_write():
+    assert {seed: problems for seed in range(70, 80) if (problems := mixed_levels.problems_of(seed))} == {}

@@ -115,7 +115,7 @@ class HandOver:
         ballot = copy.ballot
         self._source = ballot.unmerged_origin or env.host.nonce()
         if ballot.unmerged_from:
-            copy.promise(unmerged_origin=self._source)
+            copy.promise(unmerged_origin=self._source, handed_over=(self._source, copy.log.last))
         self._entries = Stream(env, shard.name, self._source, self._merged)
         self._values = Stream(env, shard.name, env.host.nonce(), self._stored)
         self._entries.set_leader(leader, epoch)

@@ -89,7 +89,8 @@ class LocalCopy:
         self.on_strays: Callable[[Sequence[bytes]], None] = lambda _: None  # of a journal; see strays.py
         self.carried: list[bytes] = []  # every record's journal gets these
         self.has_moved_keys = False  # an entry has moved keys that it does not name
-        self.ballot = self._loaded = load_ballot(name, disk, self.log, self.commit)
+        self._loaded = load_ballot(name, disk, self.log, self.commit)
+        self.ballot = self._loaded.after_cut(self.log.term, self.log.last)
         self._address = unsealed(disk.load("datastore"))  # of the datastore that has last taken a record
         self._is_claimed = self._has_read_record = False
         self.can_promise = True  # the last write of the ballot has succeeded

@@ -132,6 +132,15 @@ class Ballot:
     """Its datastore has refused the function libraries of a sync. A dirty key would keep the replica from serving."""
     merged_through: int = 0
     """Its leader had its prior keys from this entry on."""
+    handed_over: tuple[int, int] = (0, 0)
+    """The origin of its last hand-over, and the last entry that a leader may have under that origin."""
+
+    def after_cut(self, term: int, last: int) -> "Ballot":
+        """Return the ballot for a log that may have lost its end. Its next entries reuse the lost numbers, and a leader
+        would skip those that it has merged. So they need a new origin, as in a copy of the files."""
+        ballot, (origin, through) = replace(self, unmerged_from=min(self.unmerged_from, last + 1)), self.handed_over
+        is_reused = origin == self.unmerged_origin and through > last
+        return replace(ballot, unmerged_origin=0, copied=(term, last)) if is_reused else ballot
 
     def has_lost(self, record: Record, terms: Sequence[tuple[int, int]]) -> bool:
         """Return whether the log has begun anew without the keys of this record, so that a sync would delete the last
