@@ -51,3 +51,7 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
         runs = ((seed, problems_of(seed, *plan)) for seed in range(MUTANT_SEEDS))
         caught = next((seed for seed, problems in runs if problems and not problems[0].startswith("Traceback")), None)
     assert caught is not None and not problems_of(caught, *plan)
+
+
+def test_a_value_that_a_fill_has_sent_and_then_replaced_is_sent_again():
+    assert not problems_of(213)

@@ -231,6 +231,9 @@ class Arrivals:
                 self._stale[key] = list(writes)
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
+            if page.sent is not None and (verdict.sends or key in page.sent):
+                page.sent.add(key)  # its first value may have replaced this one in the other datacenters
+                verdict = verdict._replace(sends=True)
             if verdict.sends:
                 self.to_send[key] = False, WHOLE
             if verdict.takes:

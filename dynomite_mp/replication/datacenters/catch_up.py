@@ -482,7 +482,7 @@ class CatchUp:
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
         if mode is Mode.REPLACES and (is_first or is_last):  # a third datacenter may have the writes that are given up
             origins |= positions.new_base()
-        return page._replace(is_last=is_last)
+        return page._replace(is_last=is_last, sent=None if page.has_history else own.sent)
 
     def finish(self) -> None:
         """End the catch-up, once the log has its last page. An operator may have started another one meanwhile."""

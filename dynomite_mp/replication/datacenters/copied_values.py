@@ -60,6 +60,8 @@ class Page(NamedTuple):
     """False: every write has a merge rule, so one that has left no mark had no effect."""
     is_whole: Callable[[Write], bool] | None = None
     """Of a cache: tells whether a write replaces its key's value."""
+    sent: set[bytes] | None = None
+    """Without history: the keys whose values the shard has sent during this catch-up."""
 
 
 class Verdict(NamedTuple):

@@ -35,6 +35,7 @@ class Round:
     logged: Seen | None
     """After a notice, in a search, or for an empty cache: the writes that are not fetched. No position rises then."""
     passes: deque[Pass] = field(default_factory=deque)
+    sent: set[bytes] = field(default_factory=set)  # see Page
     has_keys: bool | None = None
     is_full: bool = False
     is_portable: bool = False
