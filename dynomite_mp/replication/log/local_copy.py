@@ -293,7 +293,8 @@ class LocalCopy:
             self.note_jump(noted_ms)
             self._disk.note_clock(0)
         record = record_in(stored := (yield from self.datastore.open()))
-        if not (has_prior_keys or (record and self.ballot.log_id)):
+        has_own_files = self.ballot.log_id and (self.log.last or self.ballot.remembers)  # a peer can supply the id
+        if not (has_prior_keys or (record and has_own_files)):
             yield from self._later_logs.require_none()
         if record is not None:
             record = with_journal(record, stored, self.on_strays)

@@ -400,7 +400,7 @@ class LocalSteps:
             if cursor:
                 return
         former = self.former_shards(cluster_map, me)
-        is_outdated = self._store.stored.held == EVERYTHING  # only then is it worth a second scan
+        is_outdated = self._store.stored.held == EVERYTHING or not former  # else the files name the old positions
         positions = (yield from store.positions()) if is_outdated else []
         current = {replica.shard.name for replica in self._replicas}
         yield self._host.forget([*former, NAME, *(one for one in positions if current and one not in current)])

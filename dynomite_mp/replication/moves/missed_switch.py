@@ -110,7 +110,7 @@ class OldWrites:
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
-        self._has_position = self._has_gap = False
+        self._has_position = self._has_gap = self._has_merged = False
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Shard] | None = None  # those that have yet to get the file
@@ -123,7 +123,7 @@ class OldWrites:
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
-        if self._has_gap or self._whole or self._file.last:
+        if self._has_gap or self._has_merged or self._whole or self._file.last:
             yield from self._forget_prepared()
         if self._has_gap:
             yield from self._set_aside_all()
@@ -223,6 +223,7 @@ class OldWrites:
         found = []
         for own, request, timestamp, reply, writes, source in operations:
             if timestamp <= after_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                self._has_merged |= timestamp > after_us and bool(writes)
                 continue
             if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
                 self._add_flush(timestamp)
