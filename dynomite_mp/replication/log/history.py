@@ -101,6 +101,15 @@ class Merge:
             rows = copy.log.changes.get([ALL_KEYS]).values()
             self._flushed_us = max((one.timestamp for one in rows if one.seq > since), default=0)
 
+    def reaching_back(self, timestamps: Iterable[int], *, has_older: bool) -> "Merge":
+        """Return a merge that has this side's writes from those times on. The other side's first entry is not its
+        oldest write if its log has overflowed, or has a late SET. `has_older`: later requests may be older still."""
+        if (oldest := min(filter(None, timestamps), default=UNLIMITED)) >= self._concurrent_us:
+            return self
+        merge = Merge(self._copy, self._copy.scratch(), self._most_bytes, self._source, 0, 0 if has_older else oldest)
+        merge._was_here, merge._unordered, merge._unflushed = self._was_here, self._unordered, self._unflushed
+        return merge
+
     def read_some(self, keys: Mapping[bytes, str]) -> bool:
         """Return whether it has reached the end of the log, and has loaded the histories that these keys need."""
         log = self._copy.log

@@ -124,6 +124,7 @@ class Merges:
     def read_some(self, request: Request) -> bool:
         """Read a few more of the entries that the request is compared with. Return whether none is left."""
         source, keys = self._source_of(request), _keys_of(request, self._copy.datastore)
+        source.merge = source.merge.reaching_back(_times_of(request), has_older=request.kind == VALUES)
         unread = self._copy.log.last - source.merge.scan.seq
         if max(unread, len(keys)) > SMALL_STEP:  # a successor would have to read everything again
             self._env.announce_silence(LOADED_AT_ONCE / COMMANDS_PER_MS)
@@ -374,6 +375,12 @@ def _drops_writes(merge: Merge, values: Values, value: Write, datastore: Datasto
         return not merge.has_overwritten(value, values.timestamps[key])
     replaced_us = 0 if datastore.is_dump(value) else values.replaced.get(key, 0)
     return bool(values.expired_ms) or merge.has_written(key, replaced_us)
+
+
+def _times_of(request: Request) -> list[int]:
+    if request.kind == VALUES:
+        return list(request.payload[VALUES_TIMESTAMPS].values())
+    return [one[TIMESTAMP] for one in request.payload[MERGE_OPERATIONS]]
 
 
 def _keys_of(request: Request, datastore: Datastore) -> dict[bytes, str]:
