@@ -66,7 +66,3 @@ def test_a_follower_saves_the_keys_from_before_the_log_that_a_checkpoint_or_a_re
 
 def test_no_write_at_dc_one_is_lost_or_undoes_a_later_quorum_write():
     assert {seed: problems for seed in range(70, 80) if (problems := mixed_levels.problems_of(seed))} == {}
-
-
-def test_a_value_from_before_the_first_handed_over_entry_loses_to_a_later_deletion():
-    assert not mixed_levels.problems_of(256)

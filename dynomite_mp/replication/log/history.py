@@ -113,9 +113,9 @@ class Merge:
     def read_some(self, keys: Mapping[bytes, str]) -> bool:
         """Return whether it has reached the end of the log, and has loaded the histories that these keys need."""
         log = self._copy.log
-        if self.scan.seq + 1 < log.first:  # the table of changed keys has taken the place of those entries
-            self._first, self.is_complete = log.first, False
         notes = [note for entry in self.scan.next_entries(log) for note in self._read(entry)]
+        if self.scan.missed_through:  # only the table of changed keys can stand for those entries
+            self._first, self.is_complete = self.scan.missed_through + 1, False
         if notes:
             self._scratch.add(notes)
             if self._loaded_bytes > self._most_bytes:  # between two entries, the log has all that was merged
@@ -221,7 +221,7 @@ class Merge:
 
     def has_written(self, key: bytes, after_us: int = 0) -> bool:
         row, is_logged = self._dropped_row(key), not self._conflicts_of(key).merge_value(after_us)
-        return is_logged or self._was_here.get(key, False) or row.timestamp > after_us
+        return is_logged or self._was_here.get(key, False) or row.timestamp > after_us or self._may_miss(after_us)
 
     def has_created(self, key: bytes) -> bool:
         """Return whether a client's write may have found no key here, and no SET or DEL has replaced the result."""
@@ -430,6 +430,10 @@ class Merge:
     def has_unknown_writes(self) -> bool:
         return not self.is_complete and self._copy.log.acknowledged_after > self._since
 
+    def _may_miss(self, after_us: int = 0) -> bool:
+        """Return whether any key may have a concurrent write after that time, which nothing shows."""
+        return self.has_unknown_writes and self.scan.known_us > max(after_us, self._concurrent_us)
+
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
         return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
@@ -447,7 +451,8 @@ class Merge:
         if is_overtaken or self.predates_history(timestamp):
             self._unordered.add(hash(key))
         is_flushed = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
-        if is_flushed or hash(key) in self._unordered:
+        needs_unknown = self._may_miss() and self._copy.datastore.needs_history(write, False)
+        if is_flushed or needs_unknown or hash(key) in self._unordered:
             return True
         if own.seq <= self._since or not own.timestamp:
             return False
@@ -489,4 +494,5 @@ class Merge:
             changes.pop(key, None)  # see _beside_dropped
         elif self.predates_history(timestamp):
             return True
-        return any(self._since < one.seq < self._first and one.timestamp > timestamp for one in changes.values())
+        end = self._first if is_entry or not timestamp else UNLIMITED  # a later entry may have moved a write's row
+        return any(self._since < one.seq < end and one.timestamp > timestamp for one in changes.values())

@@ -19,6 +19,8 @@ class Scan:
     since: int
     seq: int
     is_used: bool = True
+    missed_through: int = 0
+    """The last entry that was trimmed or damaged when the scan reached it."""
     known_us: int = UNLIMITED
     """No entry that the scan has missed was executed after this time."""
 
@@ -26,12 +28,18 @@ class Scan:
         """Yield a few more entries. They are more than one, so a reader gains on a log that grows by one meanwhile."""
         self.is_used = True
         for page in islice(log.pages(self.seq), PAGES_AT_ONCE):
-            if page[0].seq > self.seq + 1 or self.known_us == UNLIMITED:
+            self._skip_to(page[0].seq - 1)
+            if self.known_us == UNLIMITED:
                 self.known_us = next(_execution_times(page), UNLIMITED)
             yield from page
             self.seq = page[-1].seq
         if log.first > log.last:
-            self.seq, self.known_us = log.last, self.known_us if self.seq == log.last else UNLIMITED
+            self._skip_to(log.last)
+
+    def _skip_to(self, seq: int) -> None:
+        if seq > self.seq:
+            self.missed_through, self.known_us = seq, UNLIMITED
+        self.seq = seq
 
 
 def _execution_times(page: Sequence[Entry]) -> Iterator[int]:

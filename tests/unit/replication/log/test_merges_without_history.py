@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.sim.log.runs import ask, settle, started
-from tests.sim.log.scripts import delay_overwrites, leader_first, partitioned, replica_of, stored
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log.runs import FAULTS, ask, partition, settle, started
+from tests.sim.log.scripts import conflicts_in, delay_overwrites, leader_first, partitioned, replica_of, stored
 
 KEYS = [f"k{number}" for number in range(80)]
 
@@ -67,3 +68,46 @@ def test_the_next_leader_does_not_take_the_first_part_of_a_merge_for_a_conflict(
     leader.start()
     settle(world)
     assert len(stored(other, "k")) == 200
+
+
+def test_a_set_does_not_replace_a_later_one_whose_entry_is_damaged():
+    world, leader, alone, heal = partitioned("SET first 1")
+    ask(alone, "GETSET", "k", "old")
+    for key in ("before", "k", "behind"):
+        ask(leader, "SET", key, "new", level="DC_QUORUM")
+    items = leader.disks[world.shards[0].name].logs["entries"].items
+    items[-2] = items[-2][0], items[-2][1] ^ 1
+    heal()
+    settle(world)
+    assert stored(leader, "k") == b"new"
+
+
+@pytest.mark.parametrize("command", ["RENAME {k}t {k}", "LTRIM {k} 1 9"])
+def test_a_value_with_unknown_writes_is_kept_or_saved(command):
+    world, leader, alone, heal = partitioned("RPUSH {k} 1", "RPUSH {k}t 2")
+    ask(leader, "LPUSH", "{k}", "pushed", level="DC_QUORUM")
+    ask(leader, "INCR", "n", level="DC_QUORUM")
+    drop_history(leader)
+    ask(leader, "INCR", "n", level="DC_QUORUM")
+    ask(alone, *command.split())
+    heal()
+    settle(world)
+    assert b"pushed" in stored(leader, "{k}") or b"pushed" in conflicts_in(world)
+
+
+def test_a_value_from_before_a_new_replicas_first_entry_loses_to_a_later_deletion():
+    world = started(limits=Limits(log_bytes=6000))
+    leader, alone, _ = leader_first(world)
+    ask(leader, "SET", "first", 1, level="DC_QUORUM")
+    heal = partition(world, [alone.member])
+    FAULTS["new_machine"](world, alone)()
+    world.run(2)
+    assert ask(alone, "RPUSH", "k", "old") == 1
+    world.run(0.1)
+    ask(leader, "DEL", "k", level="DC_QUORUM")
+    for _ in range(20):
+        ask(alone, "GETSET", "filler", "x" * 500)
+    world.run(2.2)
+    heal()
+    settle(world)
+    assert stored(leader, "k") is None
