@@ -148,11 +148,16 @@ class MissedWrites:
         if self.is_complete(acknowledged):
             return losing
         rows = {write[KEYS][0]: rows_about(write[KEYS][0], write[DATABASE]) for write in writes}
+        changed = set[bytes]()  # by a write that should have run on top of the overwrite
         for key, one in self._copy.log.changes.get(set(chain.from_iterable(rows.values()))).items():
             blind = (one.timestamp, one.blind_origin, one.seq, True) if one.blind_origin else None
             if acknowledged.loses_to(blind) or (one.seq > since and one.exact_us > acknowledged.likely_us):
                 losing.add(key)
+                changed.update([key] if one.replaced_after(since) <= acknowledged.likely_us else ())
         losing = {key for key in keys if not losing.isdisjoint(rows[key])}
+        changed -= self.overwritten(keys, acknowledged)
+        if (overtaken := [write for write in writes if write[KEYS][0] in changed]) and not env.limits.is_cache:
+            set_aside(overtaken, env)
         unknown_through = self._copy.log.acknowledged_after
         known_us = min(self.scan.known_us, self._began_us if unknown_through <= self._began_at else UNLIMITED)
         if since < unknown_through and acknowledged.latest_us < known_us:
@@ -204,6 +209,8 @@ class LaterWrites:
                 if (size_bytes := size_bytes + len(packed)) > READ_AT_ONCE_BYTES:
                     return None
                 found.read(entry_of(packed), one.attempts)
+            if one.seq < self._copy.log.first:  # it is trimmed or damaged
+                return None
         return None if found.are_linked([write[KEYS][0] for write in request.payload]) else found
 
     def on_top(

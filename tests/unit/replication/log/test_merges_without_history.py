@@ -82,7 +82,7 @@ def test_a_set_does_not_replace_a_later_one_whose_entry_is_damaged():
     assert stored(leader, "k") == b"new"
 
 
-@pytest.mark.parametrize("command", ["RENAME {k}t {k}", "LTRIM {k} 1 9"])
+@pytest.mark.parametrize("command", ["RENAME {k}t {k}", "LPOP {k}"])
 def test_a_value_with_unknown_writes_is_kept_or_saved(command):
     world, leader, alone, heal = partitioned("RPUSH {k} 1", "RPUSH {k}t 2")
     ask(leader, "LPUSH", "{k}", "pushed", level="DC_QUORUM")

@@ -113,3 +113,21 @@ def test_only_a_write_of_the_key_counts(later, loses, is_one_page):
     assert bool(missed.outdated([SET], Acknowledgement(8, since, 100, 0), None)) == loses
     hand_over = Merge(copy, copy.scratch(), 1 << 20, 8, since, 100)
     assert hand_over.winning([SET], {b"k": 100}) == ([] if loses else [SET])
+
+
+@pytest.mark.parametrize(("later", "is_saved"), [("EXPIRE k 100", True), ("INCR k", True), ("DEL k", False)])
+def test_a_set_is_saved_unless_a_dropped_entry_has_replaced_its_value(later, is_saved):
+    world = started()
+    leader, follower, _ = leader_first(world)
+    ask(leader, "SET", "k", 1, level="DC_QUORUM")
+    deliver = delay_overwrites(follower)
+    ask(follower, "SET", "k", 77)
+    world.run(0.1)
+    ask(leader, *later.split(), level="DC_QUORUM")
+    for _ in range(2):
+        world.run(4)
+        ask(leader, "INCR", "other")
+    overflow(replica_of(leader).copy.log)
+    deliver()
+    world.run(4)
+    assert world.counts["set aside", request(b"SET", b"k", b"77")] == is_saved
