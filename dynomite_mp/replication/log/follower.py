@@ -24,9 +24,10 @@ from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Hel
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
 from dynomite_mp.replication.log.dirty_winner import set_aside_deleted, set_aside_recreated
+from dynomite_mp.replication.log.early_writes import has_lost_entries
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.hand_over import HandOver, has_lost_entries
+from dynomite_mp.replication.log.hand_over import HandOver
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites, drops_commits
 from dynomite_mp.replication.log.rebase import FIRST_BEHIND_KEYS, adopt, trim

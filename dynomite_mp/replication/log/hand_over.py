@@ -35,8 +35,6 @@ from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
     COMMAND,
-    FROM_REMOTE,
-    FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     OVERWRITE,
@@ -47,8 +45,6 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Operation,
     Write,
-    is_kept,
-    kept_in,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import (
@@ -56,17 +52,15 @@ from dynomite_mp.protocol.log.messages import (
     MERGE,
     MERGE_OPERATIONS,
     VALUES,
-    Contents,
     Held,
     LogInfo,
-    Remains,
     Replies,
 )
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
+from dynomite_mp.replication.log.early_writes import NEVER_EARLY, early_in, has_lost_entries, with_kept
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.merges import Values, additions
+from dynomite_mp.replication.log.merges import Values, additions, merged_without_value
 from dynomite_mp.replication.log.renewals import SentLifetimes
 from dynomite_mp.replication.log.saved_values import deleted_by, existing, set_aside_prior
 from dynomite_mp.replication.log.shards import Shard
@@ -81,19 +75,10 @@ WRITE_BYTES: Final = 100  # for the fields of a write beside its command
 VALUES_IN_FLIGHT: Final = 4
 KEYS_AT_ONCE: Final = 100
 COMPARED_AT_ONCE: Final = 500
-NEVER_EARLY: Final = (AT_QUORUM, FROM_REMOTE, FROM_REMOTE_VALUE)  # their senders send them again
 DROPS_COPIED: Final = (
     "shard %s: the copied files have %d entries that were answered without a majority. They are skipped, because the "
     "leader may have merged them already"
 )
-
-
-def has_lost_entries(copy: LocalCopy, fork: int) -> bool:
-    """Tell whether the datastore has early replies' writes whose entries a damaged log has lost."""
-    if copy.contents is Contents.LOST and copy.remains is not Remains.PART:  # no position tells where the log ended
-        return bool(copy.ballot.unmerged_from) and copy.log.was_damaged and not copy.ballot.remembers
-    since = copy.dirty.get(ALL_KEYS, 0)
-    return 0 < copy.ballot.unmerged_from <= since and since > fork and not copy.ballot.remembers
 
 
 class HandOver:
@@ -240,18 +225,24 @@ class HandOver:
         writes = (write for operation in pending.payload[MERGE_OPERATIONS] for write in operation[WRITES])
         keys = [key for write in writes for key in write[KEYS]] if reply is None else list(unpack(reply))
         if self._copy.has_position:
-            self._wanted |= dict.fromkeys(keys)
+            is_unknown = reply is None and self._sets_aside
+            exact = merged_without_value(self._copy.datastore, pending.payload) if is_unknown else set()
+            self._compare_once(sorted(exact))
+            self._wanted |= dict.fromkeys(key for key in keys if key not in exact)
             rows = self._copy.log.changes.get(keys) if self._has_gap and self._sets_aside else {}
             self._uncommitted.update(key for key, row in rows.items() if row.quorum_seq > self._fork)
         else:
             self._doubt(keys)
 
+    def _compare_once(self, keys: Collection[bytes]) -> None:
+        self._doubtful += [key for key in dict.fromkeys(keys) if key not in self._doubted]
+        self._doubted.update(keys)
+
     def _doubt(self, keys: Collection[bytes]) -> None:
         """Report keys that need their whole values, which this replica cannot supply."""
         if keys and self._sets_aside:
-            self._doubtful += [key for key in dict.fromkeys(keys) if key not in self._doubted]
             self._env.host.count("log_incomplete_merges", not self._doubted)
-            self._doubted.update(keys)
+            self._compare_once(keys)
             self.has_skipped = True
             if not self._env.limits.is_cache:
                 self._copy.promise(has_lost_writes=True)
@@ -303,7 +294,7 @@ class HandOver:
         return may_differ and copy.datastore.counts_by_node_clock and copy.has_position
 
     def _with_stored_deadlines(self, page: list[Entry]) -> Job[list[Entry]]:
-        whole = [[_whole(one) for one in entry.operations if one[WRITES]] for entry in page]
+        whole = [[with_kept(one) for one in entry.operations if one[WRITES]] for entry in page]
         logged = [write for operations in whole for one in operations for write in one[WRITES]]
         now_ms = self._env.wall_ms() - self._ahead_ms
         writes = iter((yield from self._copy.datastore.with_stored_deadlines(logged, now_ms)))
@@ -315,7 +306,7 @@ class HandOver:
     def _read_lifetimes(self, pages: Iterator[list[Entry]]) -> Job[None]:
         for entry in (page := next(pages, None)) or ():
             others = (one[WRITES] for one in entry.operations if one[SOURCE] in NEVER_EARLY)
-            self._lifetimes.note(entry, _early_in(entry), (key for own in others for one in own for key in one[KEYS]))
+            self._lifetimes.note(entry, early_in(entry), (key for own in others for one in own for key in one[KEYS]))
         if page is None:
             yield from self._lifetimes.look_up()
             self._unread = None
@@ -339,7 +330,7 @@ class HandOver:
         for entry in page or ():
             quorum = (one[WRITES] for one in entry.operations if one[SOURCE] == AT_QUORUM and self._sets_aside)
             self._uncommitted.update(key for writes in quorum for write in writes for key in write[KEYS])
-            if operations := [self._at_leader(one) for one in _early_in(entry) if self._select(entry.seq, one)]:
+            if operations := [self._at_leader(one) for one in early_in(entry) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}
                 self._note_replacements(operations)
@@ -487,14 +478,3 @@ class HandOver:
         """Return the timestamp of a value to hand over. A copied value loses a tie: the leader has then merged that
         write, and its value has both sides' writes."""
         return max(timestamp - 1, 0) if seq <= self._unsure_through else timestamp
-
-
-def _early_in(entry: Entry) -> list[Operation]:
-    return [_whole(one) for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
-
-
-def _whole(operation: Operation) -> Operation:
-    """Return the operation with its writes, if a merge has put them aside because checkpointed values had their
-    effect."""
-    first = operation[WRITES][0]
-    return (*operation[:4], unpack(kept_in(first)), operation[SOURCE]) if is_kept(first) else operation

@@ -37,14 +37,12 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.write_times import wall_time
-from dynomite_mp.replication.log.change_table import REQUEST_KEY, rows_about
+from dynomite_mp.replication.log.dropped_writes import DroppedWrites
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
-from dynomite_mp.replication.log.ports import Change, Note, NoteKind, Scratch
-from dynomite_mp.replication.log.rebase import entry_of_prior_keys
+from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
 from dynomite_mp.replication.log.renewals import RENEWED, TRANSACTION_MS, Deadlines, Lifetime, by_side, renewed
-from dynomite_mp.replication.log.scans import Scan
 from dynomite_mp.replication.log.shared_requests import SharedRequests
 
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
@@ -52,7 +50,7 @@ NOTE_BYTES: Final = 300  # in memory, beside its content
 KEY_BYTES: Final = 100
 
 
-class Merge:
+class Merge(DroppedWrites):
     """The leader's side of one hand-over: what its log has since the two logs diverged, by key.
 
     As between datacenters, those writes are in a scratch file, and at most `most_bytes` of them are in memory.
@@ -64,14 +62,10 @@ class Merge:
     def __init__(
         self, copy: LocalCopy, scratch: Scratch, most_bytes: int, source: int, since: int, first_us: int
     ) -> None:
-        self._copy = copy
+        super().__init__(copy, source, since, first_us)
         self._scratch, self._most_bytes, self._loaded_bytes = scratch, most_bytes, 0
-        self._concurrent_us = 0 if since else first_us
         self._began_empty = not since
-        since = max(since, entry_of_prior_keys(copy.log))  # they are older than all writes
-        self._source = source
         self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
-        self.scan = Scan(since, since)
         self._loaded: dict[bytes, KeyHistory] = {}
         self._accumulated: dict[bytes, str] = {}
         """The name from Datastore.accumulates, if all notes of the key have the same. A further write with that name
@@ -87,19 +81,15 @@ class Merge:
         self._expired: set[bytes] = set()
         self._has_lost_history: dict[bytes, bool] = {}  # by key with a lifetime, if the log is not complete
         self._missing: set[bytes] = set()  # those of the current request that the datastore does not have
-        self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
-        self._began_after = copy.log.last  # later rows of the table may be of this merge
         self._merged: set[bytes] = set()
         self._emptied: set[int] = set()  # the databases that were flushed or swapped
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
         self._last_flush_us = 0  # of either side
         self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
         self.shared = SharedRequests()
-        self._since, self._first = since, copy.log.first
-        self.is_complete = since + 1 >= copy.log.first
         if copy.datastore.flush_rules and not self.is_complete:
             rows = copy.log.changes.get([ALL_KEYS]).values()
-            self._flushed_us = max((one.timestamp for one in rows if one.seq > since), default=0)
+            self._flushed_us = max((one.timestamp for one in rows if one.seq > self._since), default=0)
 
     def reaching_back(self, timestamps: Iterable[int], *, has_older: bool) -> "Merge":
         """Return a merge that has this side's writes from those times on. The other side's first entry is not its
@@ -182,10 +172,6 @@ class Merge:
     def note_flush(self, timestamp: int) -> None:
         """Record the time of a flush. In a cache, the values from before that time conflict with no write."""
         self._last_flush_us = max(self._last_flush_us, timestamp)
-
-    def _outlives_flush(self, key: bytes) -> bool:
-        rules = self._copy.datastore.flush_rules
-        return rules is not None and rules.outlives_flush(key)
 
     def look_up(self, keys: Iterable[bytes]) -> Job[None]:
         """Take note of the keys that the leader has, before the other side's writes of them are merged."""
@@ -315,8 +301,8 @@ class Merge:
         return self._conflicts_of(key)
 
     def is_concurrent(self, key: bytes) -> bool:
-        """Return whether the leader's side has written the key."""
-        return self._was_here.get(key, False) or not self._conflicts_of(key).merge_value(0)
+        """Return whether the leader's side may have written the key."""
+        return self._was_here.get(key, False) or not self._conflicts_of(key).merge_value(0) or self._may_miss()
 
     def writes_for(
         self, operation: Operation, present: dict[bytes, int], lifetimes: Mapping[bytes, Lifetime], now_ms: int
@@ -421,78 +407,9 @@ class Merge:
         losing.update(key for key in emptied if not timestamps[key])
         return [write for write in writes if write[KEYS][0] not in losing]
 
-    def _dropped_row(self, key: bytes) -> Change:
-        """Return what the table of changed keys knows of the writes that the log no longer has."""
-        row = None if self.is_complete or self._outlives_flush(key) else self._copy.log.changes.get([key]).get(key)
-        return row if row and row.seq > self._since else Change(0, 0)
-
-    @property
-    def has_unknown_writes(self) -> bool:
-        return not self.is_complete and self._copy.log.acknowledged_after > self._since
-
-    def _may_miss(self, after_us: int = 0) -> bool:
-        """Return whether any key may have a concurrent write after that time, which nothing shows."""
-        return self.has_unknown_writes and self.scan.known_us > max(after_us, self._concurrent_us)
-
-    def predates_history(self, timestamp: int) -> bool:
-        """Return whether this side may have later writes of which neither the log nor the table names the keys."""
-        return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
-
-    def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
-        """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
-        may be the same request."""
-        key = write[KEYS][0]
-        rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
-        own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
-        own = Change(0, 0) if own.source == self._source and own.other_seq <= self._since else own
-        if own.replaced_after(self._since) > timestamp:
-            return False  # it is dropped
-        is_overtaken = write[KIND] == OVERWRITE and own.seq > self._since and own.timestamp > timestamp
-        if is_overtaken or self.predates_history(timestamp):
-            self._unordered.add(hash(key))
-        is_flushed = any(row.seq > self._since and row.timestamp > timestamp for row in rows.values())
-        needs_unknown = self._may_miss() and self._copy.datastore.needs_history(write, False)
-        if is_flushed or needs_unknown or hash(key) in self._unordered:
-            return True
-        if own.seq <= self._since or not own.timestamp:
-            return False
-        is_earlier = own.timestamp > timestamp
-        if (is_earlier or own.seq <= self._began_after) and self._copy.datastore.needs_history(write, is_earlier):
-            return True
-        return number <= executed and write[KIND] != OVERWRITE
-
-    def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
-        """Adapt merged writes to this side's writes of the key that the log no longer has."""
-        if self.is_complete or self._outlives_flush(key):
-            return merged
-        row, may_be_any = self._dropped_row(key), self._copy.log.acknowledged_after > self._since
-        if row.replaced_after(self._since) > timestamp:
-            return []
-        if (rules := self._copy.datastore.flush_rules) is None:
-            return merged
-        if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
-            return merged
-        latest_us = max(row.timestamp if row.seq < self._first else 0, self.scan.known_us if may_be_any else 0)
-        return rules.beside_unknown(merged, latest_us > timestamp)
-
     def keeps_replaced(self, key: bytes, theirs_us: int, *, takes: bool) -> bool:
         """Return whether the losing side has replaced the value on which a cache's winning value builds."""
         history = self._history_of(key) or KeyHistory(self._copy.datastore.conflicts(), False)
         ours_us = max(history.replaced_us, self._dropped_row(key).replaced_after(self._since), self._flushed_us)
         is_replaced = ours_us > theirs_us if takes else theirs_us > max(ours_us, history.merged_replaced_us)
         return is_replaced and not (self._began_empty or self._outlives_flush(key))
-
-    def _is_outdated(self, write: Write, timestamp: int, *, is_entry: bool = False) -> bool:
-        """Return whether the leader's side may have written the key later, in an entry that its log does not have. A
-        write without a majority gives way if that is not known."""
-        if self.is_complete:
-            return False
-        log, key = self._copy.log, write[KEYS][0]
-        keys = (key,) if self._outlives_flush(key) else rows_about(key, write[DATABASE])
-        changes = log.changes.get(keys)  # first, because damage to the table shortens its span
-        if is_entry and self._copy.datastore.flush_rules and not self._outlives_flush(key):
-            changes.pop(key, None)  # see _beside_dropped
-        elif self.predates_history(timestamp):
-            return True
-        end = self._first if is_entry or not timestamp else UNLIMITED  # a later entry may have moved a write's row
-        return any(self._since < one.seq < end and one.timestamp > timestamp for one in changes.values())

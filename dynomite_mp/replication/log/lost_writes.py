@@ -12,9 +12,9 @@ import logging
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import COMMAND, EPOCH, EXPECT, FIRST_SEQ, KIND, SOURCE, WRITES, Entry, Write
 from dynomite_mp.protocol.log.messages import Contents, LogInfo, Role, role_of
+from dynomite_mp.replication.log.early_writes import NEVER_EARLY
 from dynomite_mp.replication.log.election import FENCE_EPOCHS
 from dynomite_mp.replication.log.environment import Environment
-from dynomite_mp.replication.log.hand_over import NEVER_EARLY
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 log = logging.getLogger("dynomite_mp.io")

@@ -10,7 +10,7 @@ Invariants:
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
@@ -329,17 +329,19 @@ class Merges:
 
     def _renewed(self, merge: Merge, value: list[Write], lifetime: Lifetime, now_ms: int) -> Job[list[Write] | None]:
         """See Merge.renewed."""
-        if not merge.may_have_expired(key := value[0][KEYS][0], lifetime):
+        key = value[0][KEYS][0]
+        may_undo = lifetime.renews_shared and merge.may_have_replaced(key)
+        if not (may_undo or merge.may_have_expired(key, lifetime)):
             self._env.note_many(merge.cost_of(value))
             return merge.renewed(value, lifetime, now_ms)
-        if (yield from self._copy.datastore.missing([key])):
+        if not may_undo and (yield from self._copy.datastore.missing([key])):
             return value
         set_aside(value, self._env, are_conflicts=True)
         return []
 
     def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
         """Keep the values that differ from the leader's. If the leader's side has written one, it may be just stale."""
-        conflicts = set(filter(merge.is_concurrent, theirs))
+        conflicts = set(filter(merge.has_written, theirs))
         keys = [key for key in theirs if key not in conflicts]
         ours = by_first_key((yield from self._copy.datastore.values(keys, False, self._env.wall_ms())))
         changed = [key for key in keys if pack(theirs[key]) != pack(ours.get(key))]
@@ -366,6 +368,15 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write], compar
     """Return the payload of a VALUES request that leaves the leader's keys alone."""
     writes = existing(datastore, values)
     return source, writes, {write[KEYS][0]: 0 for write in writes}, True, {}, compares
+
+
+def merged_without_value(datastore: Datastore, payload: Sequence[Any]) -> set[bytes]:
+    """Return the keys of a MERGE request whose writes have exact rules. If the leader no longer knows its reply, their
+    whole values must not replace the merged ones."""
+    _, operations, present, *lifetimes = payload
+    parts = [part for one in operations for whole in one[WRITES] for part in datastore.by_key(whole) if part[KEYS]]
+    others = {one[KEYS][0] for one in parts if one[KIND] in (RELOAD, EXPECT) or datastore.needs_history(one, False)}
+    return {one[KEYS][0] for one in parts if present.get(one[KEYS][0], 0) <= 0}.difference(others, *lifetimes)
 
 
 def _drops_writes(merge: Merge, values: Values, value: Write, datastore: Datastore, *, takes: bool) -> bool:

@@ -111,3 +111,50 @@ def test_a_value_from_before_a_new_replicas_first_entry_loses_to_a_later_deletio
     heal()
     settle(world)
     assert stored(leader, "k") is None
+
+
+def lose_history(leader, *, has_table):
+    ask(leader, "INCR", "n", level="DC_QUORUM")
+    log = replica_of(leader).copy.log
+    while has_table and not log.index(log.last):
+        pass
+    drop_history(leader)
+    ask(leader, "INCR", "n", level="DC_QUORUM")
+
+
+@pytest.mark.parametrize("has_table", [False, True])
+def test_a_renewal_does_not_undo_a_deletion(has_table):
+    world, leader, alone, heal = partitioned("SADD k base", "PEXPIRE k 3000")
+    assert ask(leader, "DEL", "k", level="DC_QUORUM") == 1
+    lose_history(leader, has_table=has_table)
+    assert ask(alone, "PEXPIRE", "k", 900_000) == 1
+    world.run(3)
+    heal()
+    settle(world)
+    assert stored(leader, "k") is None and b"base" in conflicts_in(world)
+
+
+def test_an_expired_write_of_a_key_that_the_leader_may_have_renewed_is_saved():
+    world, leader, alone, heal = partitioned("SADD k base", "PEXPIRE k 3000")
+    assert ask(leader, "PEXPIRE", "k", 900_000, level="DC_QUORUM") == 1
+    lose_history(leader, has_table=False)
+    assert ask(alone, "SADD", "k", "added") == 1
+    world.run(3)
+    heal()
+    settle(world)
+    assert any(name[0] == "set aside" and b"added" in name[1] for name in world.counts)
+
+
+def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides():
+    world, leader, alone, heal = partitioned("RPUSH k base")
+    ask(alone, "RPUSH", "k", "first")
+    heal()
+    assert world.run(5, lambda: b"first" in stored(leader, "k"), every_us=0)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    ask(leader, "RPUSH", "k", "majority", level="DC_QUORUM")
+    lose_history(leader, has_table=True)
+    ask(alone, "RPUSH", "k", "second")
+    heal()
+    settle(world)
+    assert stored(leader, "k") == [b"base", b"first", b"majority", b"second"]
