@@ -362,7 +362,7 @@ class EntryLog:
     def save_origins(self, origins: dict[int, int]) -> None:
         """Keep a copy of the origins behind the last entry, unless the newer half of the log has one. See rebase.py."""
         seq, _ = self.saved_origins() or (-1, {})
-        if seq < (self.first + self.last) // 2:
+        if seq < (max(self.first, self._first_with_room) + self.last) // 2:
             with suppress(OSError):  # a full disk is reported when an entry is appended
                 self._disk.save("origins", sealed((self.term, self.last, origins)), sync=False)
 

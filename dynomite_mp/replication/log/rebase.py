@@ -28,10 +28,10 @@ FIRST_BEHIND_KEYS: Final = 2
 
 
 def trim(env: Environment, copy: LocalCopy, keep_from: int) -> None:
-    """Drop old entries. A cache first saves the origins, because it can lose its record with its items."""
+    """Drop old entries. A cache saves the origins, because it can lose its record with its items."""
+    copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
     if env.remote and copy.datastore.flush_rules and copy.contents is Contents.EXACT and not copy.dirty:
         copy.log.save_origins(copy.origins)
-    copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
 
 
 def read_origins(copy: LocalCopy) -> Job[None]:
