@@ -8,6 +8,7 @@ from dynomite_mp.datastore.interface import ALL_KEYS, Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    CANCELLED,
     CHECKPOINT,
     COMMAND,
     EXPECT,
@@ -33,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     unkept,
 )
+from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
 from dynomite_mp.replication.log.rebased_changes import RebasedChanges
@@ -61,6 +63,7 @@ class ChangeTable(RebasedChanges):
     def __init__(self, stored: Changes, datastore: Datastore | None) -> None:
         super().__init__(stored)
         self._datastore = datastore
+        self._kind = datastore.conflicts().kind if datastore else None
 
     def replaces(self, write: Write) -> bool:
         """Return whether the write makes the earlier values of its keys invalid."""
@@ -87,9 +90,15 @@ class ChangeTable(RebasedChanges):
         last quorum write whose effect the value has."""
         latest: dict[bytes, tuple[int, int]] = {}
         quorum: dict[bytes, int] = {}
+        are_values: dict[bytes, int] = {}
+        changed: dict[bytes, int] = {}
         for entry in page:
             for _, _, timestamp, _, writes, source in filter(itemgetter(TIMESTAMP), entry.operations):
-                keys = [key for write in unkept(writes) if self.replaces(write) for key in write[KEYS]]
+                replacing = list(filter(self.replaces, unkept(writes)))
+                keys = [key for write in replacing for key in write[KEYS]]
+                changed |= {key: entry.seq for one in filter(self._changes_value, unkept(writes)) for key in one[KEYS]}
+                is_whole = source >= FROM_REMOTE_VALUE and source not in entry.origins
+                are_values |= {key: int(is_whole or self._is_dump(one)) for one in replacing for key in one[KEYS]}
                 latest |= dict.fromkeys(keys, (entry.seq, timestamp))
                 if source == AT_QUORUM:
                     keys = [key for write in unkept(writes) for key in write[KEYS]]
@@ -97,8 +106,23 @@ class ChangeTable(RebasedChanges):
         for key, row in self.get(rows.keys() - latest).items():
             latest[key] = row.replaced_seq, row.replaced_us
             quorum.setdefault(key, row.quorum_seq)
-        added = {key: (*latest.get(key, (0, 0)), quorum.get(key, 0)) for key in rows}
-        return {key: Change(*row[:5], *added[key], row.source, row.other_seq) for key, row in rows.items()}
+            are_values[key] = row.is_value
+            changed.setdefault(key, row.changed_seq)
+        return {
+            key: Change(
+                *row[:5], *latest.get(key, (0, 0)), quorum.get(key, 0), row.source, row.other_seq,
+                are_values.get(key, 0), changed.get(key, 0),
+            )
+            for key, row in rows.items()
+        }  # fmt: skip
+
+    def _changes_value(self, write: Write) -> bool:
+        if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._kind is not None:
+            return self._kind(write) != EXPIRY
+        return write[KIND] not in KEEP_THE_VALUE and write[KIND] != CANCELLED
+
+    def _is_dump(self, write: Write) -> bool:
+        return self._datastore is not None and self._datastore.is_dump(write)
 
     def _steps(self, entry: Entry) -> Iterator[tuple[int, Operation | None, list[bytes]]]:
         """Yield each operation with the keys that it writes, and then None with the other keys that a sync needs."""

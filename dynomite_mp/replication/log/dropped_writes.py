@@ -50,11 +50,6 @@ class DroppedWrites:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
         return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
 
-    def may_have_replaced(self, key: bytes) -> bool:
-        """Return whether this side may have set or deleted the key in an entry that the log no longer has."""
-        row = self._dropped_row(key)
-        return self._may_miss() or (bool(row.replaced_after(self._since)) and row.replaced_seq < self._first)
-
     def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
         may be the same request."""

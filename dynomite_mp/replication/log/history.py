@@ -215,18 +215,17 @@ class Merge(DroppedWrites):
         return history is not None and not (history.existed or history.set_us) and self.has_written(key, 1)
 
     def has_overwritten(self, write: Write, after_us: int) -> bool:
-        """Return whether a client of this side has set or deleted the key later. The table of changed keys cannot tell
-        that from a dump."""
+        """Return whether a client of this side has set or deleted the key later."""
         key = write[KEYS][0]
-        dropped_us = 0 if self._copy.datastore.is_dump(write) else self._dropped_row(key).replaced_us
+        dropped_us = 0 if (row := self._dropped_row(key)).is_value else row.replaced_us
         return max(history.set_us if (history := self._history_of(key)) else 0, dropped_us) > after_us
 
     def loses_to_value(self, write: Write, timestamp: int) -> bool:
         """Return whether the merge drops a write for a later whole value, which was computed without it."""
         key = write[KEYS][0]
         value_us = self._loaded[key].value_us if key in self._loaded else 0
-        if not self.is_complete and self._copy.datastore.is_dump(write):
-            value_us = max(value_us, self._dropped_row(key).replaced_after(self._since))
+        if (row := self._dropped_row(key)).is_value:
+            value_us = max(value_us, row.replaced_after(self._since))
         return value_us > timestamp and not self.has_overwritten(write, timestamp)
 
     def may_have_expired(self, key: bytes, lifetime: Lifetime) -> bool:
@@ -234,6 +233,10 @@ class Merge(DroppedWrites):
         if self.is_complete or not lifetime.renews_shared or self._dropped_row(key).replaced_after(self._since):
             return False
         return self._has_lost_history.get(key, False) or self.is_concurrent(key)
+
+    def has_unrepeatable_change(self, key: bytes) -> bool:
+        """Return whether the log is incomplete, and this side may have changed or removed the key's value."""
+        return not self.is_complete and (self._dropped_row(key).changed_seq > self._since or self.is_concurrent(key))
 
     def _load(self, key: bytes, most: int) -> int:
         """Load some more of a key's notes, and return their number."""

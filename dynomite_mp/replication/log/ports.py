@@ -99,6 +99,10 @@ class Change(NamedTuple):
     source: int = 0
     other_seq: int = 0
     """If the last write is from a hand-over: its source, and the last entry with a write from anywhere else."""
+    is_value: int = 0
+    """1: the last replacement is the result of other writes, and no client's SET or DEL."""
+    changed_seq: int = 0
+    """The last entry that may have changed more than the key's deadline."""
 
     def replaced_after(self, seq: int) -> int:
         """Return `replaced_us` if that write is behind the entry, and otherwise 0."""

@@ -123,9 +123,10 @@ def lose_history(leader, *, has_table):
 
 
 @pytest.mark.parametrize("has_table", [False, True])
-def test_a_renewal_does_not_undo_a_deletion(has_table):
+@pytest.mark.parametrize("removal", ["DEL k", "SREM k base"])
+def test_a_renewal_does_not_undo_a_removal(has_table, removal):
     world, leader, alone, heal = partitioned("SADD k base", "PEXPIRE k 3000")
-    assert ask(leader, "DEL", "k", level="DC_QUORUM") == 1
+    assert ask(leader, *removal.split(), level="DC_QUORUM") == 1
     lose_history(leader, has_table=has_table)
     assert ask(alone, "PEXPIRE", "k", 900_000) == 1
     world.run(3)
@@ -146,7 +147,7 @@ def test_an_expired_write_of_a_key_that_the_leader_may_have_renewed_is_saved():
 
 
 def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides():
-    world, leader, alone, heal = partitioned("RPUSH k base")
+    world, leader, alone, heal = partitioned("RPUSH k base", "EXPIRE k 900")
     ask(alone, "RPUSH", "k", "first")
     heal()
     assert world.run(5, lambda: b"first" in stored(leader, "k"), every_us=0)
@@ -158,3 +159,13 @@ def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides():
     heal()
     settle(world)
     assert stored(leader, "k") == [b"base", b"first", b"majority", b"second"]
+
+
+def test_a_write_that_loses_to_a_dropped_dump_is_saved():
+    world, leader, alone, heal = partitioned("SADD k base")
+    ask(alone, "SADD", "k", "added")
+    assert ask(leader, "RESTORE", "k", 0, ask(leader, "DUMP", "k").decode(), "REPLACE", level="DC_QUORUM") == b"OK"
+    lose_history(leader, has_table=True)
+    heal()
+    settle(world)
+    assert stored(leader, "k") == {b"base"} and b"added" in conflicts_in(world)
