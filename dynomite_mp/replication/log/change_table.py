@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import ALL_KEYS, Datastore
+from dynomite_mp.datastore.interface import ALL_KEYS, EXPIRY, Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
@@ -34,7 +34,6 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     unkept,
 )
-from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
 from dynomite_mp.replication.log.rebased_changes import RebasedChanges
