@@ -226,7 +226,7 @@ class HandOver:
         keys = [key for write in writes for key in write[KEYS]] if reply is None else list(unpack(reply))
         if self._copy.has_position:
             is_unknown = reply is None and self._sets_aside
-            exact = merged_without_value(self._copy.datastore, pending.payload[MERGE_OPERATIONS] if is_unknown else ())
+            exact = merged_without_value(self._copy.datastore, pending.payload) if is_unknown else set()
             self._compare_once(sorted(exact))
             self._wanted |= dict.fromkeys(key for key in keys if key not in exact)
             rows = self._copy.log.changes.get(keys) if self._has_gap and self._sets_aside else {}

@@ -10,7 +10,7 @@ Invariants:
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dynomite_mp.datastore.interface import MANY_COMMANDS, REPEATED_MOST, Datastore, Executor, Job
 from dynomite_mp.datastore.work import Work
@@ -370,11 +370,13 @@ def additions(datastore: Datastore, source: int, values: Sequence[Write], compar
     return source, writes, {write[KEYS][0]: 0 for write in writes}, True, {}, compares
 
 
-def merged_without_value(datastore: Datastore, operations: Sequence[Operation]) -> set[bytes]:
-    """Return the keys whose writes the leader may have merged one by one. If it no longer knows its reply, their whole
-    values must not replace the merged ones."""
+def merged_without_value(datastore: Datastore, payload: Sequence[Any]) -> set[bytes]:
+    """Return the keys of a MERGE request whose writes have exact rules. If the leader no longer knows its reply, their
+    whole values must not replace the merged ones."""
+    _, operations, present, *lifetimes = payload
     parts = [part for one in operations for whole in one[WRITES] for part in datastore.by_key(whole) if part[KEYS]]
-    return {one[KEYS][0] for one in parts} - {one[KEYS][0] for one in parts if one[KIND] == RELOAD}
+    others = {one[KEYS][0] for one in parts if one[KIND] in (RELOAD, EXPECT) or datastore.needs_history(one, False)}
+    return {one[KEYS][0] for one in parts if present.get(one[KEYS][0], 0) <= 0}.difference(others, *lifetimes)
 
 
 def _drops_writes(merge: Merge, values: Values, value: Write, datastore: Datastore, *, takes: bool) -> bool:

@@ -147,7 +147,7 @@ def test_an_expired_write_of_a_key_that_the_leader_may_have_renewed_is_saved():
 
 
 def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides():
-    world, leader, alone, heal = partitioned("RPUSH k base", "EXPIRE k 900")
+    world, leader, alone, heal = partitioned("RPUSH k base")
     ask(alone, "RPUSH", "k", "first")
     heal()
     assert world.run(5, lambda: b"first" in stored(leader, "k"), every_us=0)
