@@ -427,11 +427,10 @@ class Peering:
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
     ) -> Job[Sequence[Merged]]:
         """Merge a remote request. `origins` are those of the transaction, and get the state of a sync."""
-        number, clock = request.number, request.timestamp
+        number, clock, self._clock = request.number, request.timestamp, max(self._clock, request.timestamp)
         writes, present, absent, seen, page, moves, *times = self._by_place[place_of(origin)].payload_of(request)
         origins |= {home: move for home, move in moves.items() if move > self._copy.origins.get(home, 0)}
         origins |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): clock}
-        self._clock = max(self._clock, clock)
         if arrivals is None:
             return ()
         place, vector = place_of(origin), self._vector(origin, request)

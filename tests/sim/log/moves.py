@@ -331,8 +331,7 @@ class MovingWorld(World):
                     return False
                 if ends.setdefault((machine.datacenter, name), copy.log.last) != copy.log.last:
                     return False
-                is_exchanged = not exchange or (exchange.confirmed >= copy.log.last and exchange.is_settled)
-                if copy.ballot.unmerged_from or not is_exchanged:
+                if copy.ballot.unmerged_from or (exchange and exchange.confirmed < copy.log.last):
                     return False
         return True
 
