@@ -246,7 +246,7 @@ class Batches:
             batch.answers.append(Answer(asked, request.level, pack([stored])))
             return
         if number <= copy.origins.get(origin, 0):
-            reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.find(origin, number, request.since))
+            reply = b"" if kind in (BLIND, REMOTE) else (yield from self._stored.repeat(origin, request))
             batch.answers.append(Answer(asked, _level_of(request, self._stored.needs_majority(origin, number)), reply))
             return
         if kind < BLIND:  # its home is another datacenter

@@ -11,6 +11,7 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     CHECKPOINT,
     COMMAND,
+    DEADLINE,
     EXPECT,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -33,6 +34,7 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     Write,
     unkept,
+    unpack,
 )
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
@@ -45,6 +47,8 @@ UNKNOWN_KEY: Final = ALL_KEYS + b"?"
 """Its row has the last script whose keys are unknown."""
 REQUEST_KEY: Final = RESERVED + b"request:%d"
 """Its row has no entry. In place of a timestamp, it has the number of the last request of that origin."""
+WANTED_KEY: Final = RESERVED + b"wanted:%d:%b"
+"""Its row is empty. It shows that a leader has asked that hand-over for the key's whole value."""
 
 
 def rows_about(key: bytes, database: int) -> tuple[bytes, ...]:
@@ -95,7 +99,8 @@ class ChangeTable(RebasedChanges):
             for _, _, timestamp, _, writes, source in filter(itemgetter(TIMESTAMP), entry.operations):
                 replacing = list(filter(self.replaces, unkept(writes)))
                 keys = [key for write in replacing for key in write[KEYS]]
-                changed |= {key: entry.seq for one in filter(self._changes_value, unkept(writes)) for key in one[KEYS]}
+                changing = [one for one in unkept(writes) if self.changes_value(one, timestamp)]
+                changed |= {key: entry.seq for one in changing for key in one[KEYS]}
                 is_whole = source >= FROM_REMOTE_VALUE and source not in entry.origins
                 are_values |= {key: int(is_whole or self._is_dump(one)) for one in replacing for key in one[KEYS]}
                 latest |= dict.fromkeys(keys, (entry.seq, timestamp))
@@ -115,9 +120,10 @@ class ChangeTable(RebasedChanges):
             for key, row in rows.items()
         }  # fmt: skip
 
-    def _changes_value(self, write: Write) -> bool:
+    def changes_value(self, write: Write, timestamp: int) -> bool:
+        """Return whether the write may change more than a deadline. A deadline in the past deletes the key."""
         if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._kind is not None:
-            return self._kind(write) != EXPIRY_KIND
+            return self._kind(write) != EXPIRY_KIND or 0 < 1000 * write[DEADLINE] <= timestamp
         return write[KIND] not in KEEP_THE_VALUE and write[KIND] != CANCELLED
 
     def _is_dump(self, write: Write) -> bool:
@@ -160,8 +166,13 @@ class ChangeTable(RebasedChanges):
 
 
 def request_rows(page: Sequence[Entry]) -> dict[bytes, Change]:
+    """Return the rows that a leader needs for requests that come again."""
     numbers = {origin: number for entry in page for origin, number in entry.origins.items() if origin < RESET}
-    return {REQUEST_KEY % origin: Change(0, number) for origin, number in numbers.items()}
+    rows = {REQUEST_KEY % origin: Change(0, number) for origin, number in numbers.items()}
+    for origin, _, timestamp, reply, writes, source in (one for entry in page for one in entry.operations):
+        if origin == source > FROM_REMOTE_VALUE and reply and not (timestamp or writes):
+            rows |= {WANTED_KEY % (origin, key): Change(0, 0) for key in unpack(reply)}
+    return rows
 
 
 def _is_merged(operation: Operation) -> bool:

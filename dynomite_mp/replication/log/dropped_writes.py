@@ -38,6 +38,10 @@ class DroppedWrites:
         row = None if self.is_complete or self._outlives_flush(key) else self._copy.log.changes.get([key]).get(key)
         return row if row and row.seq > self._since else Change(0, 0)
 
+    def _is_from_source(self, row: Change) -> bool:
+        """Return whether only this hand-over has written the key since the logs diverged."""
+        return row.source == self._source and row.other_seq <= self._since
+
     @property
     def has_unknown_writes(self) -> bool:
         return not self.is_complete and self._copy.log.acknowledged_after > self._since
@@ -56,7 +60,7 @@ class DroppedWrites:
         key = write[KEYS][0]
         rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
         own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
-        own = Change(0, 0) if own.source == self._source and own.other_seq <= self._since else own
+        own = Change(0, 0) if self._is_from_source(own) else own
         if own.replaced_after(self._since) > timestamp:
             return False  # it is dropped
         is_overtaken = write[KIND] == OVERWRITE and own.seq > self._since and own.timestamp > timestamp

@@ -129,6 +129,7 @@ class Merge(DroppedWrites):
     def _add_note(self, history: KeyHistory, note: KeyNote) -> None:
         history.add(note, self._copy.datastore)
         if not note.is_merged:  # the rules keep no merged write
+            history.has_changed |= self._copy.log.changes.changes_value(note.write, note.timestamp)
             self._loaded_bytes += NOTE_BYTES + len(note.write[COMMAND]) + len(note.write[EXPECTED])
 
     def _read(self, entry: Entry) -> Iterator[Note]:
@@ -236,7 +237,11 @@ class Merge(DroppedWrites):
 
     def has_unrepeatable_change(self, key: bytes) -> bool:
         """Return whether the log is incomplete, and this side may have changed or removed the key's value."""
-        return not self.is_complete and (self._dropped_row(key).changed_seq > self._since or self.is_concurrent(key))
+        if self.is_complete:
+            return False
+        history, row = self._history_of(key), self._dropped_row(key)
+        is_dropped = row.changed_seq > self._since and not self._is_from_source(row)
+        return is_dropped or bool(history and history.has_changed) or self._was_here.get(key) or self._may_miss()
 
     def _load(self, key: bytes, most: int) -> int:
         """Load some more of a key's notes, and return their number."""
@@ -372,7 +377,8 @@ class Merge(DroppedWrites):
         if write[KIND] not in (MODIFY, CREATE, EXPECT) or self._was_here.get(key):
             return False
         if not self.is_complete:
-            return key in self._missing and self.may_have_expired(key, lifetime)
+            is_emptied = not 0 < lifetime.first_ms <= lifetime.horizon_ms(now_ms) and self.has_unrepeatable_change(key)
+            return key in self._missing and self.may_have_expired(key, lifetime) and not is_emptied
         return self._deadlines_of(key).needs_value(lifetime, now_ms) and self._notes_of(key) < REPEATED_MOST
 
     def renewed(self, value: Sequence[Write], lifetime: Lifetime, now_ms: int) -> list[Write] | None:

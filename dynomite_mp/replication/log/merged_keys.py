@@ -28,6 +28,8 @@ class KeyHistory:
     existed: bool
     """The leader had the key when the logs diverged."""
     expires: bool = False
+    has_changed: bool = False
+    """The leader's side has changed more than its deadline."""
     notes: int = 0
     loaded_until: int | None = -1
     """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""

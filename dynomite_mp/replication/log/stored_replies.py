@@ -17,8 +17,10 @@ from dynomite_mp.protocol.log.entries import (
     Operation,
     unpack,
 )
+from dynomite_mp.protocol.log.messages import MERGE, MERGE_OPERATIONS
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.protocol.log.records import Asked
+from dynomite_mp.protocol.log.records import Asked, Request
+from dynomite_mp.replication.log.change_table import WANTED_KEY
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.scans import Scan
 
@@ -65,6 +67,17 @@ class StoredReplies:
                     _forget_checkpointed(found, {write[KEYS][0] for write in operation[WRITES]})
             scan.seq = page[-1].seq
         return found[number][REPLY] if number in found else None
+
+    def repeat(self, origin: int, request: Request) -> Job[bytes | None]:
+        """Return the reply that the request has got. The table of changed keys keeps the replies to hand-overs."""
+        log, reply = self._copy.log, (yield from self.find(origin, request.number, request.since))
+        if reply is not None or request.kind != MERGE:
+            return reply
+        keys = [key for one in request.payload[MERGE_OPERATIONS] for write in one[WRITES] for key in write[KEYS]]
+        rows = log.changes.get({WANTED_KEY % (origin, key) for key in keys})  # first: damage shortens the span
+        if log.acknowledged_after > request.since:
+            return None
+        return pack([key for key in keys if WANTED_KEY % (origin, key) in rows])
 
     def needs_majority(self, origin: int, number: int) -> bool:
         """Return whether the request that `find` has just found would be dropped by a hand-over."""

@@ -331,7 +331,8 @@ class MovingWorld(World):
                     return False
                 if ends.setdefault((machine.datacenter, name), copy.log.last) != copy.log.last:
                     return False
-                if copy.ballot.unmerged_from or (exchange and exchange.confirmed < copy.log.last):
+                is_exchanged = not exchange or (exchange.confirmed >= copy.log.last and exchange.is_settled)
+                if copy.ballot.unmerged_from or not is_exchanged:
                     return False
         return True
 

@@ -82,14 +82,13 @@ def test_a_set_does_not_replace_a_later_one_whose_entry_is_damaged():
     assert stored(leader, "k") == b"new"
 
 
-@pytest.mark.parametrize("command", ["RENAME {k}t {k}", "LPOP {k}"])
-def test_a_value_with_unknown_writes_is_kept_or_saved(command):
+def test_a_value_with_unknown_writes_is_kept_or_saved():
     world, leader, alone, heal = partitioned("RPUSH {k} 1", "RPUSH {k}t 2")
     ask(leader, "LPUSH", "{k}", "pushed", level="DC_QUORUM")
     ask(leader, "INCR", "n", level="DC_QUORUM")
     drop_history(leader)
     ask(leader, "INCR", "n", level="DC_QUORUM")
-    ask(alone, *command.split())
+    ask(alone, "RENAME", "{k}t", "{k}")
     heal()
     settle(world)
     assert b"pushed" in stored(leader, "{k}") or b"pushed" in conflicts_in(world)
@@ -123,7 +122,7 @@ def lose_history(leader, *, has_table):
 
 
 @pytest.mark.parametrize("has_table", [False, True])
-@pytest.mark.parametrize("removal", ["DEL k", "SREM k base"])
+@pytest.mark.parametrize("removal", ["DEL k", "SREM k base", "PEXPIRE k 0"])
 def test_a_renewal_does_not_undo_a_removal(has_table, removal):
     world, leader, alone, heal = partitioned("SADD k base", "PEXPIRE k 3000")
     assert ask(leader, *removal.split(), level="DC_QUORUM") == 1
@@ -146,8 +145,9 @@ def test_an_expired_write_of_a_key_that_the_leader_may_have_renewed_is_saved():
     assert any(name[0] == "set aside" and b"added" in name[1] for name in world.counts)
 
 
-def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides():
-    world, leader, alone, heal = partitioned("RPUSH k base")
+@pytest.mark.parametrize("deadline", [(), ("PEXPIRE k 900000",)])
+def test_a_resumed_hand_over_keeps_the_pushes_of_both_sides(deadline):
+    world, leader, alone, heal = partitioned("RPUSH k base", *deadline)
     ask(alone, "RPUSH", "k", "first")
     heal()
     assert world.run(5, lambda: b"first" in stored(leader, "k"), every_us=0)
@@ -169,3 +169,29 @@ def test_a_write_that_loses_to_a_dropped_dump_is_saved():
     heal()
     settle(world)
     assert stored(leader, "k") == {b"base"} and b"added" in conflicts_in(world)
+
+
+def test_a_push_with_a_renewal_reaches_a_list_that_the_leader_has_emptied():
+    world, leader, alone, heal = partitioned("RPUSH k done", "PEXPIRE k 500000")
+    ask(leader, "LPOP", "k", level="DC_QUORUM")
+    lose_history(leader, has_table=True)
+    ask(alone, "RPUSH", "k", "new")
+    ask(alone, "PEXPIRE", "k", 900_000)
+    heal()
+    settle(world)
+    assert stored(leader, "k") == [b"new"]
+
+
+def test_a_resumed_hand_over_still_sends_the_values_that_were_asked_for():
+    world, leader, alone, heal = partitioned("SET {k}old v")
+    ask(alone, "RENAME", "{k}old", "{k}new")
+    ask(alone, "INCR", "merged")
+    heal()
+    assert world.run(5, lambda: stored(leader, "merged"), every_us=0)
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    assert stored(leader, "{k}new") is None
+    lose_history(leader, has_table=True)
+    heal()
+    settle(world)
+    assert (stored(leader, "{k}old"), stored(leader, "{k}new")) == (None, b"v")

@@ -226,6 +226,11 @@ def test_nodes_that_have_lost_the_map_take_no_write_until_they_learn_it(keeps_ol
     first.kill()
     first.stored = stored
     first.start()
+    world.run(15)
+    (replica,) = machines[-1].node.replicas.values()
+    assert "no longer know which keys" in replica.remote_diagnosis().reason  # both datacenters have lost their logs
+    for machine in machines:
+        machine.happen(machine.life, machine.node.decide, Decide((), machines[-1].member, False))
     assert settle(world) == expected(changed=b"new")
 
 
