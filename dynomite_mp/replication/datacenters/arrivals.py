@@ -26,7 +26,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from dynomite_mp.datastore.interface import FlushRules, Job
+from dynomite_mp.datastore.interface import EXPIRY, FlushRules, Job
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -52,7 +52,7 @@ from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, judge
-from dynomite_mp.replication.datacenters.lifetime import EXPIRY, Lifetime
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
     WANTED_IS_NEEDED,

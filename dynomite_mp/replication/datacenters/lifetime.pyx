@@ -10,12 +10,12 @@ datacenter with the latest renewal loses nothing after that renewal, so the key 
 
 from libc.stdint cimport int64_t
 
+from dynomite_mp.datastore.interface import EXPIRY
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, REPLAY, remembered,
 )
 
 cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
-EXPIRY = "expiry"                   # see Conflicts.kind
 
 
 cdef int64_t deadline_us(deadline_ms) except? -1:

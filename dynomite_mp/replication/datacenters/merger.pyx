@@ -4,10 +4,10 @@ enough. arrivals.py asks for their whole values."""
 cimport cython
 from libc.stdint cimport int64_t
 
+from dynomite_mp.datastore.interface import EXPIRY
 from dynomite_mp.replication.datacenters.lifetime cimport Lifetime, Lifetimes
 from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWindow, Window, is_later, marked
 
-from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (

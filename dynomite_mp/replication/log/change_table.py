@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import ALL_KEYS, EXPIRY_KIND, Datastore
+from dynomite_mp.datastore.interface import ALL_KEYS, EXPIRY, Datastore
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
@@ -123,7 +123,7 @@ class ChangeTable(RebasedChanges):
     def changes_value(self, write: Write, timestamp: int) -> bool:
         """Return whether the write may change more than a deadline. A deadline in the past deletes the key."""
         if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._kind is not None:
-            return self._kind(write) != EXPIRY_KIND or 0 < 1000 * write[DEADLINE] <= timestamp
+            return self._kind(write) != EXPIRY or 0 < 1000 * write[DEADLINE] <= timestamp
         return write[KIND] not in KEEP_THE_VALUE and write[KIND] != CANCELLED
 
     def _is_dump(self, write: Write) -> bool:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
+from dynomite_mp.datastore.interface import EXPIRY, REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     COMMAND,
@@ -35,7 +35,6 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.datacenters.write_times import wall_time
 from dynomite_mp.replication.log.dropped_writes import DroppedWrites
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED

@@ -42,7 +42,7 @@ from dynomite_mp.replication.log.scans import Scan
 
 log = logging.getLogger("dynomite_mp.io")
 
-WRITE_BYTES, LIMIT_SHARE = 64, 0.8  # the server's overhead for a command; the rest of its limit is for the record
+COMMAND_BYTES, LIMIT_SHARE = 64, 0.8  # the server's overhead for a command; the rest of its limit is for the record
 KEPT_US: Final = 1_000_000
 READ_AT_ONCE_BYTES: Final = 16 << 10  # for one request; beyond that, one pass serves all that wait
 
@@ -68,7 +68,7 @@ def set_aside(writes: Sequence[Write], env: Environment, are_conflicts: bool = F
 
 def exceeds_transaction(writes: Sequence[Write], env: Environment, used_bytes: int = 0) -> bool:
     """Return whether the datastore would close the connection. A late write is sent to one leader after another."""
-    size_bytes = used_bytes + sum(len(write[COMMAND]) + WRITE_BYTES for write in writes)
+    size_bytes = used_bytes + sum(len(write[COMMAND]) + COMMAND_BYTES for write in writes)
     return 0 < env.transaction_bytes * LIMIT_SHARE < size_bytes
 
 

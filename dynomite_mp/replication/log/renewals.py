@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import WHEN, Conflicts, Datastore, Job, TimedWrite
+from dynomite_mp.datastore.interface import EXPIRY, WHEN, Conflicts, Datastore, Job, TimedWrite
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
@@ -46,7 +46,6 @@ from dynomite_mp.protocol.log.entries import (
     remembered,
 )
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters.lifetime import EXPIRY
 from dynomite_mp.replication.log.replaced_keys import ReplacedKeys, replaced_by
 
 MARGIN_MS: Final = 1000  # a key can expire between a decision and its transaction

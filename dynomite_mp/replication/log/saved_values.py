@@ -69,14 +69,15 @@ def set_aside_missing(env: Environment, copy: LocalCopy, page: Values, *, doubts
 
 
 def _set_aside_hashes(env: Environment, copy: LocalCopy, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
-    """Keep the hashes that may have lost fields at the source. Dumps of equal hashes can differ in their order, so the
-    sizes decide. With a position, the replica has all the source's writes, and only a larger hash has more."""
+    """Keep the hashes that may have lost fields at the source. With a position, the replica has all the source's
+    writes, so only a larger hash has more. Without one, any difference counts, even one in the order of a dump."""
     keys = yield from copy.datastore.expiring([key for key in theirs if not key.startswith(RESERVED)], 0)
     while keys:
         count = yield from fitting(copy.datastore, keys)
         for key, ours in by_first_key((yield from copy.datastore.values(keys[:count], False, env.wall_ms()))).items():
             more_bytes = sum(len(one[COMMAND]) for one in ours) - sum(len(one[COMMAND]) for one in theirs[key])
-            if more_bytes > 0 or (more_bytes and not copy.has_position) or len(theirs[key]) > len(ours):
+            differs = [one[COMMAND] for one in ours] != [one[COMMAND] for one in theirs[key]]
+            if more_bytes > 0 or (differs and not copy.has_position) or len(theirs[key]) > len(ours):
                 set_aside(ours, env, are_conflicts=True)
         del keys[:count]
 
