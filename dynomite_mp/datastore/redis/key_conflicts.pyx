@@ -217,7 +217,7 @@ cdef class KeyConflicts:
             return None if write[EXPECTED] == NEEDS_VALUE and (self.overwritten == NEVER or self.is_set) else []
         found = PARSER.parsed(write)
         if kind == CREATE and found.meaning is OTHER:
-            return self.created(timestamp, write)
+            return self.with_later_deadline(timestamp, self.created(timestamp, write), now_ms)
         if found.meaning.action == "expire":
             return self.expiry_changed(timestamp, without_conditions(write), deadline, now_ms)
         expired_us = self.deadline * 1000 if self.deadline <= now_ms else 0
@@ -225,8 +225,20 @@ cdef class KeyConflicts:
         if expired_us and min(timestamp, self.born) < expired_us:
             return [reminder_of(write, self.deadline)]  # it belongs to the value that has expired
         if found.meaning.family == "hash" and found.meaning.action == "add":
-            return self.field_incremented(timestamp, write, found, now_ms)
-        return self.modified(timestamp, write, found, now_ms)
+            merged = self.field_incremented(timestamp, write, found, now_ms)
+        else:
+            merged = self.modified(timestamp, write, found, now_ms)
+        return self.with_later_deadline(timestamp, merged, now_ms)
+
+    cdef list with_later_deadline(self, int64_t timestamp, list merged, int64_t now_ms):
+        """A merge can empty a key and create it again. That must not undo a later change of its deadline."""
+        if not (merged and self.has_fork and timestamp < self.expiry_set == self.deadline_set):
+            return merged
+        if self.deadline <= now_ms or self.born > self.expiry_set:
+            return merged
+        _, database, keys, _, _, _ = merged[0]
+        command = request(b"PEXPIREAT", split_name(keys[0])[1], self.deadline)
+        return [*merged, (REPLAY, database, keys, command, b"", self.deadline)]
 
     cdef list field_incremented(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         """An increment expires with its field. It must not create that field again, or add to a new one."""

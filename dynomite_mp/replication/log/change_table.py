@@ -95,7 +95,9 @@ class ChangeTable(RebasedChanges):
         quorum: dict[bytes, int] = {}
         are_values: dict[bytes, int] = {}
         changed: dict[bytes, int] = {}
+        deadlines: dict[bytes, int] = {}
         for entry in page:
+            deadlines |= self._deadlines_after(entry)
             for _, _, timestamp, _, writes, source in filter(itemgetter(TIMESTAMP), entry.operations):
                 replacing = list(filter(self.replaces, unkept(writes)))
                 keys = [key for write in replacing for key in write[KEYS]]
@@ -112,18 +114,32 @@ class ChangeTable(RebasedChanges):
             quorum.setdefault(key, row.quorum_seq)
             are_values[key] = row.is_value
             changed.setdefault(key, row.changed_seq)
+            deadlines.setdefault(key, row.deadline_ms)
         return {
             key: Change(
                 *row[:5], *latest.get(key, (0, 0)), quorum.get(key, 0), row.source, row.other_seq,
-                are_values.get(key, 0), changed.get(key, 0),
+                are_values.get(key, 0), changed.get(key, 0), max(deadlines.get(key, 0), 0),
             )
             for key, row in rows.items()
         }  # fmt: skip
 
+    def _deadlines_after(self, entry: Entry) -> dict[bytes, int]:
+        found = {key: deadline for key, deadline in entry.present.items() if deadline}
+        for write in (one for operation in entry.operations for one in unkept(operation[WRITES])):
+            keys = write[KEYS]
+            if write[KIND] == OVERWRITE or write[DEADLINE] > 0 or self._is_expiry(write):
+                found |= dict.fromkeys(keys, write[DEADLINE])
+            elif len(keys) > 1 and (moved_ms := max(found.get(key, 0) for key in keys)) > 0:  # as by RENAME
+                found |= dict.fromkeys(keys, moved_ms)
+        return found
+
+    def _is_expiry(self, write: Write) -> bool:
+        return write[KIND] == MODIFY and len(write[KEYS]) == 1 and bool(self._kind and self._kind(write) == EXPIRY)
+
     def changes_value(self, write: Write, timestamp: int) -> bool:
         """Return whether the write may change more than a deadline. A deadline in the past deletes the key."""
-        if write[KIND] == MODIFY and len(write[KEYS]) == 1 and self._kind is not None:
-            return self._kind(write) != EXPIRY or 0 < 1000 * write[DEADLINE] <= timestamp
+        if self._is_expiry(write):
+            return 0 < 1000 * write[DEADLINE] <= timestamp
         return write[KIND] not in KEEP_THE_VALUE and write[KIND] != CANCELLED
 
     def _is_dump(self, write: Write) -> bool:

@@ -1,17 +1,23 @@
 """What a merge knows of the leader's writes that its log has dropped, or has lost by damage.
 
-    the table of changed keys has those entries    each key's last write, and its last replacement
+    the table of changed keys has those entries    each key's last write, replacement and deadline
     the table does not reach back                  any key may have any write up to Scan.known_us
 
-Invariant: a missing history never counts as "not written".
+Invariants:
+- a missing history never counts as "not written";
+- a change of a value that may have expired here does not create the key again, because it would have no deadline.
 """
 
+from collections.abc import Iterable
+
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import DATABASE, KEYS, KIND, OVERWRITE, Write
 from dynomite_mp.replication.log.change_table import REQUEST_KEY, rows_about
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.replication.log.rebase import entry_of_prior_keys
+from dynomite_mp.replication.log.renewals import MARGIN_MS
 from dynomite_mp.replication.log.scans import Scan
 
 
@@ -25,6 +31,7 @@ class DroppedWrites:
         self._source = source
         self.scan = Scan(since, since)
         self._unordered: set[int] = set()  # hashes of keys whose later writes build on some that are set aside
+        self._is_gone: dict[int, bool] = {}  # by the hash of a key that may have expired by this side's deadline
         self._began_after = copy.log.last  # later rows of the table may be of this merge
         self._since, self._first = since, copy.log.first
         self.is_complete = since + 1 >= copy.log.first
@@ -53,6 +60,27 @@ class DroppedWrites:
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
         return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
+
+    def look_for_gone(self, keys: Iterable[bytes], now_ms: int) -> Job[None]:
+        """Find the keys that may have expired by a deadline which the log no longer shows."""
+        if self.is_complete or self._copy.datastore.flush_rules:
+            return
+        new = [key for key in dict.fromkeys(keys) if hash(key) not in self._is_gone]
+        if asked := [key for key in new if self._may_miss() or self._has_passed(key, now_ms + MARGIN_MS)]:
+            missing = set((yield from self._copy.datastore.missing(asked)))
+            self._is_gone |= {hash(key): key in missing for key in asked if key in missing or self._may_miss()}
+
+    def _has_passed(self, key: bytes, now_ms: int) -> bool:
+        return 0 < self._dropped_row(key).deadline_ms <= now_ms
+
+    def changes_gone_value(self, write: Write, timestamp: int, has_found_key: bool, has_deadline: bool) -> bool:
+        """Take the next write of one key. Return whether it builds on a value that may have expired here."""
+        key = write[KEYS][0]
+        if not self._is_gone.get(hash(key)) or self._dropped_row(key).replaced_after(self._since) > timestamp:
+            return False
+        is_same_value = has_found_key or not (has_deadline or timestamp > 1000 * self._dropped_row(key).deadline_ms)
+        self._is_gone[hash(key)] = is_same_value and write[KIND] != OVERWRITE
+        return self._is_gone[hash(key)]
 
     def is_unordered(self, write: Write, origin: int, number: int, timestamp: int) -> bool:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or

@@ -377,6 +377,7 @@ class Merge(DroppedWrites):
             return False
         if not self.is_complete:
             is_emptied = not 0 < lifetime.first_ms <= lifetime.horizon_ms(now_ms) and self.has_unrepeatable_change(key)
+            is_emptied &= not (self._is_gone.get(hash(key)) or 0 < self._deadlines_of(key).deadline_ms <= now_ms)
             return key in self._missing and self.may_have_expired(key, lifetime) and not is_emptied
         return self._deadlines_of(key).needs_value(lifetime, now_ms) and self._notes_of(key) < REPEATED_MOST
 

@@ -2,7 +2,7 @@
 
 Invariants:
 - of two whole values, the one with the later write wins. The other is set aside if the winner is missing its writes, or
-  may be the result of an expiry. A cache drops it;
+  may be the result of an expiry. A missing key is set aside as a deletion. A cache drops the other value;
 - a whole value in a log is no client's overwrite, so a value whose writes it replaces is set aside too;
 - a key from before the log is added only if the leader knows that no client has deleted it. Otherwise it is set aside;
 - a page of values is merged only in a form that the datastore can read. The reply names the keys that it has refused.
@@ -43,7 +43,13 @@ from dynomite_mp.replication.log.late_writes import exceeds_transaction, set_asi
 from dynomite_mp.replication.log.later_keys import LaterKeys
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import RENEWED, Lifetime
-from dynomite_mp.replication.log.saved_values import deleted_by, existing, keeps_prior_values, set_aside_values
+from dynomite_mp.replication.log.saved_values import (
+    deleted_by,
+    existing,
+    keeps_prior_values,
+    set_aside_losers,
+    set_aside_values,
+)
 from dynomite_mp.replication.pager import fitting
 
 READ_PER_WRITE: Final = 8  # reading so many writes of a history costs as much as merging one
@@ -173,7 +179,9 @@ class Merges:
             yield from merge.look_up(written)
             yield from merge.check_deadlines(written, lifetimes, batch.started_us // 1000)
             yield from merge.look_for_expired(present)
-            new, unordered = self._ordered(merge, [one for one in operations if not merge.shared.has(one)])
+            yield from merge.look_for_gone(written, batch.started_us // 1000)
+            unshared = [one for one in operations if not merge.shared.has(one)]
+            new, unordered = self._ordered(merge, unshared, present, lifetimes)
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
             merge.begin_request(new, (one for following in later for one in following.payload[MERGE_OPERATIONS]))
             if self._keeps_losers:
@@ -228,7 +236,10 @@ class Merges:
             failed = yield from self._copy.datastore.missing(failed)
         return pack(keys) if (keys := [*batch.wanted.get(request.number, ()), *failed]) else b""
 
-    def _ordered(self, merge: Merge, operations: Sequence[Operation]) -> tuple[list[Operation], list[Write]]:
+    def _ordered(
+        self, merge: Merge, operations: Sequence[Operation], present: Mapping[bytes, int],
+        lifetimes: Mapping[bytes, Lifetime],
+    ) -> tuple[list[Operation], list[Write]]:  # fmt: skip
         """Set aside the writes of unknown order. Return the operations without them, and those writes. A cache deletes
         the items instead."""
         datastore, ordered, unordered = self._copy.datastore, list[Operation](), list[Write]()
@@ -237,7 +248,11 @@ class Merges:
         for origin, number, timestamp, reply, writes, source in operations:
             kept: list[Write] = []
             for part in (part for whole in writes for part in datastore.by_key(whole)):
-                is_unordered = part[KEYS] and part[COMMAND] and merge.is_unordered(part, origin, number, timestamp)
+                if is_unordered := bool(part[KEYS] and part[COMMAND]):
+                    key = part[KEYS][0]
+                    is_unordered = merge.is_unordered(part, origin, number, timestamp)
+                    if not (is_unordered or (key in lifetimes and merge.may_have_expired(key, lifetimes[key]))):
+                        is_unordered = merge.changes_gone_value(part, timestamp, key in present, key in lifetimes)
                 (unordered if is_unordered else kept).append(part)
             ordered.append((origin, number, timestamp, reply, kept, source))
         if unordered:
@@ -272,6 +287,8 @@ class Merges:
             set_aside(unordered, self._env)
         evicted = set((yield from datastore.missing(list(timestamps))) if rules and self._env.remote else ())
         replaced, refused = list[bytes](), list[Write]()
+        deleted = deleted_by(datastore, values.writes) if self._keeps_losers else []
+        gone_at_both = set((yield from datastore.missing(deleted)) if deleted else ())
         kept = set() if rules else (yield from self._outliving(merge, values, batch.started_us // 1000))
         merges_value = self._source_of(request).merges_value
         for key, timestamp in (one for one in timestamps.items() if one[0] not in kept):
@@ -282,7 +299,7 @@ class Merges:
             if key in values.lifetimes and value:
                 own = yield from self._renewed(merge, value, Lifetime(*values.lifetimes[key]), batch.started_us // 1000)
                 reply = RENEWED if own and merge.is_complete else None
-            is_conflict = own is None and timestamp and value and self._keeps_losers
+            is_conflict = own is None and timestamp and value and self._keeps_losers and key not in gone_at_both
             own = merge.winning(value, {key: timestamp}) if own is None else own
             if rules and key in values.replaced and merge.keeps_replaced(key, values.replaced[key], takes=bool(own)):
                 own = [rules.miss(key)]
@@ -295,10 +312,12 @@ class Merges:
                 batch.add(self._executor.prepare_writes(own), origin, request.number, timestamp, reply, source)
             if is_conflict and _drops_writes(merge, values, value[0], datastore, takes=bool(own)):
                 replaced += [key] if own else []
-                refused += [] if own or merge.predates_history(timestamp) else existing(datastore, value)
+                refused += [] if own or merge.predates_history(timestamp) else value
         if refused:
             set_aside(refused, self._env, are_conflicts=True)
-        yield from set_aside_values(self._env, self._copy, replaced, are_conflicts=True)
+        unwritten = [key for key in replaced if not merge.has_written(key)]
+        yield from set_aside_values(self._env, self._copy, unwritten, are_conflicts=True)
+        yield from set_aside_losers(self._env, self._copy, list(filter(merge.has_written, replaced)))
 
     def _set_aside_rivals(self, merge: Merge, values: Values, missing: set[bytes]) -> Job[None]:
         """Keep the prior values that differ from the leader's, if clients may have used them or have missed them."""
@@ -334,6 +353,7 @@ class Merges:
         if not (may_undo or merge.may_have_expired(key, lifetime)):
             self._env.note_many(merge.cost_of(value))
             return merge.renewed(value, lifetime, now_ms)
+        may_undo |= merge.has_renewed(key, lifetime.changed_us)
         if not may_undo and (yield from self._copy.datastore.missing([key])):
             return value
         set_aside(value, self._env, are_conflicts=True)

@@ -103,6 +103,8 @@ class Change(NamedTuple):
     """1: the last replacement is the result of other writes, and no client's SET or DEL."""
     changed_seq: int = 0
     """The last entry that may have changed more than the key's deadline."""
+    deadline_ms: int = 0
+    """The last deadline that the entries show, or 0. A key that was emptied since has lost it."""
 
     def replaced_after(self, seq: int) -> int:
         """Return `replaced_us` if that write is behind the entry, and otherwise 0."""

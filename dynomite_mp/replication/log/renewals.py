@@ -309,6 +309,8 @@ def renewed(
     if len(value) == 1 and rules.is_removal(value[0]):  # it has expired at the sender meanwhile
         return [write for when, change in changes for write in conflicts.merge(when, change, 0, now_ms) or ()]
     changed_us = max((when for when, _ in changes), default=0)
+    for timestamp, write in changes:
+        rules.note(timestamp, write, False)
     later = [at for at, (when, write) in enumerate(ours) if when > changed_us and rules.kind(write) == EXPIRY]
     for at, (timestamp, write) in enumerate(ours):
         is_change = rules.kind(write) == EXPIRY

@@ -48,6 +48,14 @@ def set_aside_values(
         del keys[:count]
 
 
+def set_aside_losers(env: Environment, copy: LocalCopy, keys: list[bytes]) -> Job[None]:
+    """Keep the results of writes that lose a merge. A deletion shows that the merge has brought a key back."""
+    while keys:
+        count = yield from fitting(copy.datastore, keys[:PAGE_KEYS])
+        set_aside((yield from copy.datastore.values(keys[:count], False, env.wall_ms())), env, are_conflicts=True)
+        del keys[:count]
+
+
 def set_aside_missing(env: Environment, copy: LocalCopy, page: Values, *, doubts_clock: bool) -> Job[None]:
     """Keep the keys that a page deletes, if its source may be missing keys that no client has deleted:
 

@@ -28,7 +28,7 @@ PRAGMA journal_mode = TRUNCATE;
 CREATE TABLE IF NOT EXISTS changes (
     key BLOB PRIMARY KEY, following BLOB, seq INTEGER, timestamp INTEGER, marks BLOB,
     blind_origin INTEGER, earlier_us INTEGER, replaced_seq INTEGER, replaced_us INTEGER, quorum_seq INTEGER,
-    source INTEGER, other_seq INTEGER, is_value INTEGER, changed_seq INTEGER, sum INTEGER
+    source INTEGER, other_seq INTEGER, is_value INTEGER, changed_seq INTEGER, deadline_ms INTEGER, sum INTEGER
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS span (id INTEGER PRIMARY KEY, after INTEGER, through INTEGER, sum INTEGER);
 """
@@ -36,7 +36,7 @@ HEAD: Final = 0
 """The key of the first row. SQLite sorts a number before any bytes."""
 SELECT: Final = f"SELECT key, following, {', '.join(Change._fields)}, sum FROM changes"
 BEGIN: Final = "SAVEPOINT keys"  # outside a transaction, each SELECT would lock and check the file
-STORE: Final = "INSERT OR REPLACE INTO changes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+STORE: Final = f"INSERT OR REPLACE INTO changes VALUES (?, ?, {'?, ' * len(Change._fields)}?)"
 CACHED_ROWS: Final = 4096
 
 Row = tuple[Any, ...]

@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log import merge_matrix
 from tests.sim.log.runs import FAULTS, ask, partition, settle, started
 from tests.sim.log.scripts import conflicts_in, delay_overwrites, leader_first, partitioned, replica_of, stored
 
@@ -195,3 +196,26 @@ def test_a_resumed_hand_over_still_sends_the_values_that_were_asked_for():
     heal()
     settle(world)
     assert (stored(leader, "{k}old"), stored(leader, "{k}new")) == (None, b"v")
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_no_merge_differs_silently_from_one_with_complete_logs(seed):
+    assert merge_matrix.problems_of(seed) == []
+
+
+def test_a_shorter_deadline_is_not_undone():
+    writes, times = ("INCR K", merge_matrix.LONG), (merge_matrix.LATER, merge_matrix.LOGGED)
+    cases = [merge_matrix.Case("SET K 10", write, merge_matrix.SHORT, when) for write in writes for when in times]
+    assert merge_matrix.silent_differences(cases, "leader's log") == []
+
+
+@pytest.mark.parametrize("removal", ["DEL k", "SREM k old"])
+def test_a_key_that_a_merge_empties_and_fills_keeps_the_later_deadline(removal):
+    world, leader, alone, heal = partitioned("SADD k old")
+    for command in (removal, "SADD k new", "PEXPIRE k 500000"):
+        ask(alone, *command.split())
+    ask(leader, "PEXPIRE", "k", 900_000, level="DC_QUORUM")
+    deadline_ms = leader.store.keys.expiries[b"k"]
+    heal()
+    settle(world)
+    assert (stored(leader, "k"), leader.store.keys.expiries.get(b"k")) == ({b"new"}, deadline_ms)
