@@ -17,6 +17,7 @@ Invariants:
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -118,6 +119,9 @@ class LocalSteps:
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
         # It may have reported that it is prepared before it was restarted.
         self._is_frozen = store.stored.map is not None and store.stored.map.is_paused
+        if (own := store.stored.map) and not self.is_active and self.former_shards(own, store.stored.id):
+            with suppress(OSError):  # an operator has restored a newer map; on a full disk the keys count as foreign
+                next_logs.mark_missed(host.disk(shard.name) for shard in own.layout.shards_at(store.stored.id))
 
     @property
     def _takes_part(self) -> bool:
@@ -162,9 +166,7 @@ class LocalSteps:
         if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
             return False
         disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]
-        for disk in disks:
-            if disk.load("ballot") is None:
-                disk.save("ballot", next_logs.missed_ballot(), sync=True)
+        next_logs.mark_missed(disks)
         has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
         has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in self._replicas)
         return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)

@@ -29,6 +29,7 @@ from dynomite_mp.replication.datacenters.origins import (
 from dynomite_mp.replication.datacenters.rounds import awaits_keys
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
@@ -168,6 +169,13 @@ def missed_ballot() -> bytes:
     """Return the ballot of a replica that has missed the switch. Its floor says that its keys are old, and not of
     another cluster."""
     return Ballot(floor=MISSED_SWITCH).stored()
+
+
+def mark_missed(disks: Iterable[Disk]) -> None:
+    """Give that ballot to the replicas that have none. Raise OSError."""
+    for disk in disks:
+        if disk.load("ballot") is None:
+            disk.save("ballot", missed_ballot(), sync=True)
 
 
 def first_ballot(cluster_map: ClusterMap) -> bytes:

@@ -369,3 +369,12 @@ def test_an_empty_datacenter_waits_for_a_source_that_is_missing_a_node(remote, i
         assert [ask(first, "GET", key) for key in keys] == [second.store.keys.get(key.encode()) for key in keys]
     absent.start()
     assert settle(world) == expected(key=b"v")
+
+
+def test_the_keys_of_an_old_machine_with_a_restored_map_are_not_foreign():
+    world, copies = changed(racks=3)
+    *_, machine = copies
+    machine.kill()
+    machine.stop_store()
+    start([machine], {machine: (*copies[machine][:2], machine.stored)}, with_position=True)
+    assert settle(world) == expected(changed=b"new")
