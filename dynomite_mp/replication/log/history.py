@@ -10,6 +10,7 @@ from typing import Final
 from dynomite_mp.datastore.interface import EXPIRY, REPEATED_MOST, UNFOLDED_MOST, Conflicts, Job
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
+    CANCELLED,
     COMMAND,
     CREATE,
     DATABASE,
@@ -41,7 +42,15 @@ from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merged_keys import KeyHistory, KeyNote
 from dynomite_mp.replication.log.ports import Note, NoteKind, Scratch
-from dynomite_mp.replication.log.renewals import RENEWED, TRANSACTION_MS, Deadlines, Lifetime, by_side, renewed
+from dynomite_mp.replication.log.renewals import (
+    LATEST_MS,
+    RENEWED,
+    TRANSACTION_MS,
+    Deadlines,
+    Lifetime,
+    by_side,
+    renewed,
+)
 from dynomite_mp.replication.log.shared_requests import SharedRequests
 
 LOADED_AT_ONCE: Final = 16_384  # notes; more than one transaction adds
@@ -77,6 +86,9 @@ class Merge(DroppedWrites):
         self.set_aside: list[Write] = []
         """Its overwrites on top of which too many writes would have to be repeated, and its writes that may have
         expired."""
+        self.expires_here: list[bytes] = []
+        self.expires_there: list[bytes] = []
+        """Its keys whose values on this side, or at the sender, lose to a passed deadline of the other side."""
         self._expired: set[bytes] = set()
         self._has_lost_history: dict[bytes, bool] = {}  # by key with a lifetime, if the log is not complete
         self._missing: set[bytes] = set()  # those of the current request that the datastore does not have
@@ -194,12 +206,35 @@ class Merge(DroppedWrites):
         """Ask the datastore about the keys of which the log cannot tell whether they have expired."""
         for key in () if self.is_complete else set(lifetimes).difference(self._has_lost_history):
             self._has_lost_history[key] = bool(self._dropped_row(key).seq) or self.is_concurrent(key)
-        loaded = (key for key in keys if key in self._loaded)
+        loaded = {key for key in keys if key in self._loaded}
+        yield from self._check_future_deadlines(loaded, now_ms)
         passed = {key for key in loaded if 0 < self._loaded[key].deadlines.deadline_ms < now_ms - TRANSACTION_MS}
         asked = sorted(passed.union(filter(self._has_lost_history.get, lifetimes)))
         self._missing = set((yield from self._copy.datastore.missing(asked))) if asked else set()
         for key in passed - self._missing:  # one entry has emptied it and filled it again
             self._loaded[key].note_emptied()
+
+    def _check_future_deadlines(self, loaded: Iterable[bytes], now_ms: int) -> Job[None]:
+        """No entry shows that it has emptied a key and filled it again, which withdraws the deadline."""
+        unchecked = (key for key in loaded if not self._loaded[key].is_checked)
+        if keys := sorted(key for key in unchecked if self._loaded[key].deadlines.deadline_ms > now_ms):
+            expiring = yield from self._copy.datastore.expiring(keys, LATEST_MS)
+            missing = yield from self._copy.datastore.missing(keys)
+            for key in set(keys).difference(expiring, missing):
+                self._loaded[key].note_emptied()
+            for key in keys:
+                self._loaded[key].is_checked = True
+
+    def _note_expiry(self, timestamp: int, last: Write, lifetime: Lifetime | None, now_ms: int) -> None:
+        """Take the last write of a merge rule's result. One side's deadline may end a value that the other side has
+        written later."""
+        key = last[KEYS][0]
+        if not 0 < last[DEADLINE] <= now_ms + TRANSACTION_MS:
+            return
+        if last[KIND] != CANCELLED:
+            self.expires_here += [key] if self.has_written(key, timestamp) else []
+        elif timestamp > self._deadlines_of(key).changed_us and not (lifetime and lifetime.is_gone):
+            self.expires_there.append(key)
 
     def has_renewed(self, key: bytes, after_us: int) -> bool:
         """Return whether this side has changed the deadline of the key's present value."""
@@ -269,7 +304,7 @@ class Merge(DroppedWrites):
         self._overwrites_left = Counter(key for key in keys if self._notes_of(key) > UNFOLDED_MOST)
         for write in (write for one in following for write in one[WRITES]) if self._overwrites_left else ():
             self._overwrites_left.update(self._overwrites_left.keys() & write[KEYS] if write[KIND] == OVERWRITE else ())
-        self._room, self.set_aside = REPEATED_MOST, []
+        self._room, self.set_aside, self.expires_here, self.expires_there = REPEATED_MOST, [], [], []
 
     def _notes_of(self, key: bytes) -> int:
         return self._loaded[key].notes if key in self._loaded else 0
@@ -343,6 +378,8 @@ class Merge(DroppedWrites):
                 self.set_aside += [write] if self.cost_of([write]) > REPEATED_MOST else []
             else:
                 self._room -= len(merged[1:])
+                if merged:
+                    self._note_expiry(when, merged[-1], lifetime, now_ms)
                 repeated = self.shared.repeated(replays.pop(keys, ()), when) if merged and is_late else []
                 if lifetime:
                     repeated = [self._copy.datastore.with_deadline(one, lifetime.last_ms) for one in repeated]

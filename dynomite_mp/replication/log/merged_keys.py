@@ -30,6 +30,8 @@ class KeyHistory:
     expires: bool = False
     has_changed: bool = False
     """The leader's side has changed more than its deadline."""
+    is_checked: bool = False
+    """The datastore has confirmed its deadline since the last write of the leader's side."""
     notes: int = 0
     loaded_until: int | None = -1
     """The number of its last note in the scratch file. None: it has all, and gets the next ones from the log."""
@@ -48,6 +50,7 @@ class KeyHistory:
         elif write[KIND] == OVERWRITE and not is_merged:
             self.set_us = max(self.set_us, timestamp)
         self.notes, self.expires = self.notes + 1, self.expires or expires
+        self.is_checked &= is_merged
         if self.deadlines.deadline_ms and (persists or write[EXPECTED] == EMPTIED):
             self.note_emptied()
         self.conflicts.note(timestamp, write, is_merged)

@@ -4,6 +4,7 @@ Invariants:
 - of two whole values, the one with the later write wins. The other is set aside if the winner is missing its writes, or
   may be the result of an expiry. A missing key is set aside as a deletion. A cache drops the other value;
 - a whole value in a log is no client's overwrite, so a value whose writes it replaces is set aside too;
+- a value that loses to a passed deadline of the other side is set aside if it has a later write;
 - a key from before the log is added only if the leader knows that no client has deleted it. Otherwise it is set aside;
 - a page of values is merged only in a form that the datastore can read. The reply names the keys that it has refused.
 """
@@ -85,7 +86,7 @@ class Source:
     meets_expiry: bool = False
     """Both sides have written one of its keys, which may have expired early here."""
     saved: set[bytes] = field(default_factory=set)
-    """The keys whose values here were set aside before a dump replaced them."""
+    """The keys whose values here were set aside before a dump or a deadline replaced them."""
     merges_value: dict[bytes, bool] = field(default_factory=dict)
     """By each key whose whole value was asked for. False: that value is only set aside."""
 
@@ -208,6 +209,8 @@ class Merges:
                 batch.add(self._executor.prepare_writes(writes), *head, source)
             if merge.set_aside:
                 set_aside(merge.set_aside, self._env)
+            if self._keeps_losers:
+                wanted += yield from self._meet_deadlines(state)
             self._env.host.count("log_merged_writes", len(operations))
         batch.origins[origin] = number
 
@@ -229,6 +232,14 @@ class Merges:
         yield from set_aside_values(self._env, self._copy, sorted(replaced), are_conflicts=True)
         source.saved |= replaced
         return losers
+
+    def _meet_deadlines(self, source: Source) -> Job[list[bytes]]:
+        """Set aside the values that the sender's deadlines delete. Return the keys for which the reverse happens."""
+        ours, theirs = set(source.merge.expires_here) - source.saved, source.merge.expires_there
+        yield from set_aside_values(self._env, self._copy, sorted(ours), are_conflicts=True)
+        source.saved |= ours
+        source.merges_value |= {key: False for key in theirs if key not in source.merges_value}
+        return theirs
 
     def refusal(self, batch: Batch, request: Request, failed: list[bytes]) -> Job[bytes]:
         """Return the reply to a page of values. A value without a timestamp also fails if its key exists."""
@@ -352,12 +363,18 @@ class Merges:
         may_undo = lifetime.renews_shared and merge.has_unrepeatable_change(key)
         if not (may_undo or merge.may_have_expired(key, lifetime)):
             self._env.note_many(merge.cost_of(value))
-            return merge.renewed(value, lifetime, now_ms)
+            if (merged := merge.renewed(value, lifetime, now_ms)) == [] and self._keeps_losers:
+                self._set_aside_existing(value)
+            return merged
         may_undo |= merge.has_renewed(key, lifetime.changed_us)
         if not may_undo and (yield from self._copy.datastore.missing([key])):
             return value
         set_aside(value, self._env, are_conflicts=True)
         return []
+
+    def _set_aside_existing(self, value: Sequence[Write]) -> None:
+        if writes := existing(self._copy.datastore, value):
+            set_aside(writes, self._env, are_conflicts=True)
 
     def _set_aside_changed(self, merge: Merge, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:
         """Keep the values that differ from the leader's. If the leader's side has written one, it may be just stale."""

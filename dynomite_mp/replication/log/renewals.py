@@ -309,9 +309,11 @@ def renewed(
     if len(value) == 1 and rules.is_removal(value[0]):  # it has expired at the sender meanwhile
         return [write for when, change in changes for write in conflicts.merge(when, change, 0, now_ms) or ()]
     changed_us = max((when for when, _ in changes), default=0)
-    for timestamp, write in changes:
-        rules.note(timestamp, write, False)
+    for timestamp, write in changes if value[-1][DEADLINE] > now_ms else ():
+        rules.note(timestamp, datastore.with_deadline(write, value[-1][DEADLINE]), False)
     later = [at for at, (when, write) in enumerate(ours) if when > changed_us and rules.kind(write) == EXPIRY]
+    if any(0 < write[DEADLINE] <= now_ms for _, write in (ours[at] for at in later[-1:])):
+        return []  # the latest deadline has passed, and the leader has only what was written since
     for at, (timestamp, write) in enumerate(ours):
         is_change = rules.kind(write) == EXPIRY
         if not is_change or at in later[-1:]:

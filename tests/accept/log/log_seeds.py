@@ -12,7 +12,16 @@ from concurrent.futures import ProcessPoolExecutor
 
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.one_node import Findings
-from tests.sim.log import disasters, foundings, merge_matrix, mixed_levels, outages, power_cuts, wrong_clocks
+from tests.sim.log import (
+    disasters,
+    foundings,
+    merge_histories,
+    merge_matrix,
+    mixed_levels,
+    outages,
+    power_cuts,
+    wrong_clocks,
+)
 from tests.sim.log.mutants import MUTANTS
 from tests.sim.log.runs import FAULTS, Plan, Run
 
@@ -40,6 +49,7 @@ MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000
 WIDE = {
     "disasters": disasters.problems_of,
     "foundings": foundings.problems_of,
+    "merge_histories": merge_histories.problems_of,
     "merge_matrix": merge_matrix.problems_of,
     "mixed_levels": mixed_levels.problems_of,
     "outages": outages.problems_of,

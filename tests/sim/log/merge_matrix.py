@@ -58,6 +58,29 @@ def _interrupt(leader, loss):
     _drop_entries(leader.world.leader_of(leader.world.shards[0]), has_table=True)
 
 
+def lose_entries(leader, follower, alone, loss):
+    if loss in ("leader's log", "leader's table", "both logs", "leader"):
+        for machine in (leader, follower):
+            _drop_entries(machine, has_table=loss != "leader's table")
+    if loss in ("minority's log", "both logs"):
+        _drop_entries(alone, has_table=True)
+
+
+def heal_with(heal, leader, follower, alone, loss):
+    world = leader.world
+    heal()
+    if loss in ("log during the merge", "leader"):
+        assert world.run(5, lambda: stored(follower, f"steps of {alone.member}"), every_us=0)
+        heal = partition(world, [alone.member])
+        _interrupt(leader, loss)
+        heal()
+    settle(world)
+
+
+def saved_in(world):
+    return b"".join(name[1] for name in world.counts if name[0].startswith("set aside"))
+
+
 def _single_store(executed):
     store = Store()
     for _, now_ms, words in executed:
@@ -98,26 +121,15 @@ def _merged(cases, loss):
     write_majority(EARLIER)
     write(alone, "DC_ONE", [(at, one.minority) for at, one in enumerate(cases)])
     write_majority(LATER)
-    if loss in ("leader's log", "leader's table", "both logs", "leader"):
-        for machine in (leader, follower):
-            _drop_entries(machine, has_table=loss != "leader's table")
-    if loss in ("minority's log", "both logs"):
-        _drop_entries(alone, has_table=True)
+    lose_entries(leader, follower, alone, loss)
     write_majority(LOGGED)
     world.run(7)
     sides = zip(ends_in(leader.store), ends_in(alone.store), strict=True)
     gone = [MISSING if one == other == MISSING else None for one, other in sides]
-    heal()
-    if loss in ("log during the merge", "leader"):
-        assert world.run(5, lambda: stored(follower, f"steps of {alone.member}"), every_us=0)
-        heal = partition(world, [alone.member])
-        _interrupt(leader, loss)
-        heal()
-    settle(world)
+    heal_with(heal, leader, follower, alone, loss)
     assert all(ends_in(one.store) == ends_in(leader.store) for one in world.machines.values()), "the replicas differ"
     serial = [ends_in(_single_store(order)) for order in (executed, sorted(executed, key=lambda one: one[0]))]
-    saved = b"".join(name[1] for name in world.counts if name[0].startswith("set aside"))
-    return ends_in(leader.store), [*serial, gone], saved
+    return ends_in(leader.store), [*serial, gone], saved_in(world)
 
 
 def silent_differences(cases, loss):

@@ -7,8 +7,9 @@ import pytest
 from dynomite_mp.replication.log import hand_over
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Transaction
+from tests.sim.log import merge_histories
 from tests.sim.log.runs import ask, differences, partition, send, settle, started
-from tests.sim.log.scripts import leader_first, stored
+from tests.sim.log.scripts import leader_first, partitioned, stored
 from tests.sim.log.world import UNIX_START_US
 
 KEYS, TURNS = 12, 9
@@ -181,3 +182,29 @@ def test_a_trimmed_log_of_the_majority_costs_no_renewed_write():
     settle(world)
     assert stored(minority, "theirs") == b"101"
     assert world.counts["set aside", b"*2\r\n$4\r\nINCR\r\n$4\r\nours\r\n"] == 1
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_member_that_its_side_still_has_is_merged_or_set_aside(seed):
+    assert merge_histories.problems_of(seed) == []
+
+
+@pytest.mark.parametrize(
+    ("before", "minority", "majority", "last", "expected"),
+    [
+        ("PERSIST k", "SREM k a", "PEXPIRE k 900000;SREM k a;SADD k q", "PTTL k", {b"q"}),
+        ("PERSIST k", "PEXPIRE k 900000", "PEXPIRE k 2000;SADD k q", "PTTL k", None),
+        ("PEXPIRE k 5000", "SADD k b;PEXPIRE k 2000;SREM k a b", "SREM k a;SADD k q", "SADD k x", {b"q", b"x"}),
+    ],
+    ids=["withdrawn by the majority", "shortened by the majority", "withdrawn by the minority"],
+)
+def test_a_deadline_that_a_transaction_ends(before, minority, majority, last, expected):
+    world, leader, alone, heal = partitioned("SADD k a", before)
+    for machine, script in ((alone, minority), (leader, majority)):
+        send(machine, Transaction([one.encode().split() for one in script.split(";")]), "DC_ONE", lambda *_: None)
+        world.run(0.1)
+    world.run(6)
+    ask(alone, *last.split())
+    heal()
+    settle(world)
+    assert stored(leader, "k") == expected and b"k" not in leader.store.keys.expiries
