@@ -228,7 +228,7 @@ class Positions:
 
     def _seen_at_floor(self) -> Seen:
         log = self._copy.log
-        after = log.known_after
+        after = log.indexed_after
         if self._floor_key != (after, self.origin):
             row = log.changes.get([FLOOR_KEY]).get(FLOOR_KEY) if after + 1 < log.first else None
             seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
@@ -253,7 +253,7 @@ class Positions:
         """Return whether a value may already have that entry's writes, and the shard has lost the marks that say so."""
         origins = self._copy.origins
         is_contained = number <= origins.get(slot(Slot.COPIED, origin), 0)
-        return is_contained and self._copy.log.known_after >= origins[slot(Slot.COPIED)]
+        return is_contained and self._copy.log.indexed_after >= origins[slot(Slot.COPIED)]
 
     def marks_of(self, keys: Iterable[bytes]) -> dict[bytes, Marks]:
         return {key: self.resolved(row.marks) for key, row in self._copy.log.changes.get(keys).items() if row.marks}

@@ -347,6 +347,12 @@ class EntryLog:
         return self._named_after(*self.changes.span)
 
     @property
+    def indexed_after(self) -> int:
+        """Like `known_after`, for a reader of the table alone. A table that has overflowed can begin inside the log."""
+        after, through = self.changes.span
+        return max(self.known_after, after if through <= self.last else 0)
+
+    @property
     def acknowledged_after(self) -> int:
         """Like `known_after`, but only for acknowledged writes. A rebase hides none of those."""
         return self._named_after(*self.changes.stored.span)

@@ -106,7 +106,10 @@ def test_a_future_owner_of_the_last_release_gets_each_answer_as_one_frame(monkey
     finish(world, KEYS + 1)
 
 
-@pytest.mark.parametrize("seed", [19, 36, 915, 1017, pytest.param(1033, marks=pytest.mark.slow)])
+SLOW_SEEDS = [pytest.param(seed, marks=pytest.mark.slow) for seed in (842, 1033)]
+
+
+@pytest.mark.parametrize("seed", [19, 36, 915, 1017, 1414, *SLOW_SEEDS])
 def test_a_change_survives_disasters(seed):
     assert MovingDisaster(seed).go().problems == []
 
