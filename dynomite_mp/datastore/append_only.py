@@ -55,9 +55,7 @@ EMPTY_BYTES_MOST: Final = 128  # such an RDB has no room for a stored position
 ENDS: Final = "ends.json"
 GAP: Final = "gap-in-"
 NAME: Final = re.compile(r"appendonly\.aof\.(?P<seq>\d+)\.(?P<kind>base|incr)\.(rdb|aof)")
-MANIFEST_LINE: Final = re.compile(
-    r"file (?P<file>\S+) seq (?P<seq>\d+) type (?P<type>[bih])( (start|end)offset -?\d+)*"
-)
+MANIFEST_LINE: Final = re.compile(r"file (?P<file>\S+) seq (?P<seq>\d+) type (?P<type>[bih])( [!-~]+ [!-~]+)*")
 REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
 END_WITHOUT_CHECKSUM: Final = b"\xff" + bytes(8)  # with `rdbchecksum no`
 PIECE_BYTES: Final = 1 << 20
@@ -260,9 +258,9 @@ def _files_in_order(directory: Path) -> list[Path]:
 
 def _listed(manifest: Path) -> dict[str, tuple[str, int]]:
     """Return the type and the number of each file in use. Lines that a later server has extended are accepted."""
-    lines = checked_files.content_of(manifest).decode(errors="replace").splitlines()
-    rows = [MANIFEST_LINE.match(line) for line in lines if not line.startswith("#")]
-    if not rows or not all(rows):
+    *lines, unfinished = checked_files.content_of(manifest).decode(errors="replace").split("\n")
+    rows = [MANIFEST_LINE.fullmatch(line) for line in lines if not line.startswith("#")]
+    if unfinished or not rows or not all(rows):
         raise Damaged(f"{manifest} is damaged")
     for row in filter(None, rows):
         name = NAME.fullmatch(row["file"])

@@ -60,7 +60,7 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     rivals = newer(statuses[whole[0]], statuses) if whole else [one for one in statuses if statuses[one].is_open]
     if not rivals:
         return None
-    choices = [Choice(_given_up(statuses[one]), leader=one) for one in (*whole, *rivals)]
+    choices = [Choice(_given_up(statuses[one]) + _set_aside_by(one, statuses), leader=one) for one in (*whole, *rivals)]
     reason = "no replica has a whole copy that is at least as new as the others' keys"
     if any(statuses[one].remains == Remains.ELSEWHERE for one in rivals):
         reason = "`servers` has changed, and the new datastores lack the shard's writes; correct it if it is wrong"
@@ -95,4 +95,11 @@ def _given_up(status: Status) -> str:
         return "the keys that its unfinished sync has not copied; they stay missing or stale"
     if status.remains:
         return "the writes that its keys, which are of unknown age, do not have"
-    return f"the writes behind its entry {status.position[SEQ]}" if status.position[SEQ] else "all keys; it is empty"
+    empty = "all keys but those that it has written without a majority" if status.unmerged else "all keys; it is empty"
+    return f"the writes behind its entry {status.position[SEQ]}" if status.position[SEQ] else empty
+
+
+def _set_aside_by(leader: str, statuses: Mapping[str, Status]) -> str:
+    """A leader without a position has no history to merge with."""
+    has_unmerged = any(status.unmerged for one, status in statuses.items() if one != leader)
+    return "; the others' DC_ONE writes may be set aside" if has_unmerged and statuses[leader].remains else ""

@@ -191,6 +191,14 @@ def highest_commit(shard: Shard, voters: Mapping[str, Status]) -> Position:
     return max(possible + [one.commit for one in voters.values()])
 
 
+def has_lost_prior_keys(own: Status, voters: Mapping[str, Status]) -> bool:
+    """Return whether the winner was still copying the first leader's keys, and no other replica may have them."""
+    others = (one for one in voters.values() if not one.may_miss_prior_keys)
+    return own.may_miss_prior_keys and not any(
+        one.remains or max(one.position, one.reach) > START or has_unlogged_keys(one) for one in others
+    )
+
+
 def best(voters: Mapping[str, Status]) -> list[str]:
     """Return the replicas that hold the most, apart from those that are partly synced or have another datastore."""
     ranks = {one: _holding(status) for one, status in voters.items() if status.is_open}

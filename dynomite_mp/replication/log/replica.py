@@ -50,6 +50,7 @@ from dynomite_mp.replication.log.election import (
     current_decision,
     decisions_in,
     fencing_epoch,
+    has_lost_prior_keys,
     has_only_whole_log,
     has_unlogged_keys,
     has_wrong_writes,
@@ -934,7 +935,7 @@ class Replica(Jobs):
                 is_behind |= own.remains == Remains.PART or bool(own.remains and own.unmerged)  # it could not replay
                 has_better = any(one.position > own.position or one.soundness > own.soundness for one in votes.values())
                 is_behind |= own.is_dirty and has_better and not successor  # it replaces that replica's values
-                if is_behind and not self._env.limits.is_cache:
+                if (is_behind or has_lost_prior_keys(own, votes)) and not self._env.limits.is_cache:
                     self.copy.promise(has_lost_writes=True)
                 elif self.copy.dirty and not (successor or self._env.limits.is_cache):
                     self._tasks.append(self._report_missing_values(self.copy.log.last))  # `commit` lags behind replies

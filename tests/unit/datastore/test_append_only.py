@@ -170,6 +170,8 @@ HARMS = {
     "missing manifest": lambda folder: (folder / append_only.MANIFEST).unlink(),
     "zeroed manifest": with_manifest("\0" * 80),
     "short manifest": with_manifest(MANIFEST.partition("\n")[0]),
+    "last newline": with_manifest(MANIFEST[:-1] + "*"),
+    "first newline": with_manifest(MANIFEST.replace("\n", "\x0b", 1)),
     "no base": with_manifest(MANIFEST.partition("\n")[2]),
     "type": with_manifest(MANIFEST.replace("type i", "type h")),
 }

@@ -77,7 +77,7 @@ class ChangedKeysFile:
     def _checked(self) -> Iterator[None]:
         try:
             yield
-        except sqlite3.Error as problem:
+        except (sqlite3.Error, UnicodeDecodeError) as problem:  # SQLite's message can quote the damaged schema
             self.reset(0)
             if getattr(problem, "sqlite_errorcode", 0) == sqlite3.SQLITE_FULL:
                 raise OSError(errno.ENOSPC, str(problem)) from problem

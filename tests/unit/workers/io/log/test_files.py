@@ -414,3 +414,11 @@ def test_a_missing_segment_of_an_outbox_is_reported(tmp_path, monkeypatch, lost)
         path.unlink()
     ShardFiles(directory).records("outbox").close()
     assert bool(set_aside_rows(tmp_path)) == bool(lost.stop)
+
+
+def test_a_table_whose_schema_is_no_longer_utf8_is_deleted(tmp_path):
+    shard, path = ShardFiles(tmp_path), tmp_path / "changes"
+    shard.changes().add(6, {b"key": Change(5, 50)})
+    shard.close()
+    path.write_bytes(path.read_bytes().replace(b"ROWID", b"R\xcfWID"))
+    assert ShardFiles(tmp_path).changes().span == (0, 0) and not path.exists()
