@@ -168,7 +168,8 @@ def _compare(
         if not any(is_base(last) and not page.mine.get(one) for one, last in floor.items()):
             return Verdict(sends=is_wanted)
         is_kept = bool(is_wanted or unnamed or items or value)
-        return Verdict(not is_kept, sends=is_kept)
+        if page.mode is not Mode.FILLS or value or not items:  # else its writes have built on no value
+            return Verdict(not is_kept, sends=is_kept)
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
