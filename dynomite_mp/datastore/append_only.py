@@ -56,7 +56,8 @@ ENDS: Final = "ends.json"
 GAP: Final = "gap-in-"
 NAME: Final = re.compile(r"appendonly\.aof\.(?P<seq>\d+)\.(?P<kind>base|incr)\.(rdb|aof)")
 MANIFEST_LINE: Final = re.compile(r"file (?P<file>\S+) seq (?P<seq>\d+) type (?P<type>[bih])( [!-~]+ [!-~]+)*")
-REFUSAL: Final = "reading the append only file"  # in the log of a server that cannot load it
+REFUSAL: Final = re.compile("reading the append only file|>>> 'file ")
+"""In the log of a server that cannot load a file, or a line of the manifest."""
 END_WITHOUT_CHECKSUM: Final = b"\xff" + bytes(8)  # with `rdbchecksum no`
 PIECE_BYTES: Final = 1 << 20
 DISTANT_MS: Final = 1 << 45  # in the year 3084; Redis accepts a field's deadline below 2**46

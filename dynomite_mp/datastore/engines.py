@@ -21,9 +21,9 @@ _OF_TABLES: Final = ("Corruption", "No such file or directory", "Input/output er
 """The last one comes from a table that is cut."""
 _OF_LMDB: Final = (
     "MDB_CORRUPTED", "MDB_INVALID", "MDB_PAGE_NOTFOUND", "MDB_CURSOR_FULL", "MDB_VERSION_MISMATCH", "MDB_INCOMPATIBLE",
-    "LMDB data format", "MemoryError: /",
+    "MDB_MAP_RESIZED", "LMDB data format", "MemoryError: /",
 )  # fmt: skip
-"""The last three can come from the header. One with a wrong size cannot be mapped, and that error names the folder."""
+"""The last four can come from the header. One with a wrong size cannot be mapped, and that error names the folder."""
 _OF_BERKELEYDB: Final = ("DBPageNotFoundError", "PANIC: Invalid argument", "BDB1544", "BDB2509", "BDB3037")
 """A missing page, a malformed page, a file that cannot be opened, a lost log, and a file that is cut.
 

@@ -114,7 +114,8 @@ def _refusal(parts: Boot) -> str:
     Only the server can tell that a command's name is damaged. It says the same about the command of a module that is
     not loaded, and then every replica may refuse its files.
     """
-    is_refused = parts.store and parts.store.has_append_only_file and append_only.REFUSAL in (said := last_words(parts))
+    said = last_words(parts)
+    is_refused = parts.store and parts.store.has_append_only_file and append_only.REFUSAL.search(said)
     return f"the datastore cannot load its files: {said}" if is_refused else ""
 
 

@@ -42,6 +42,10 @@ def test_a_majority_that_was_declared_lost_returns_with_old_disks_after_a_partit
     assert not problems_of(2463)
 
 
+def test_the_keys_of_a_replica_that_has_lost_its_entries_and_its_position_are_not_foreign():
+    assert not problems_of(1670)
+
+
 def test_no_fault_during_the_first_start_deletes_keys_from_before_the_log():
     assert {seed: problems for seed in range(120, 180) if (problems := foundings.problems_of(seed))} == {}
 

@@ -1,6 +1,7 @@
 """LMDB, in the mode that is safe against power loss. Its file does not shrink: free pages are reused."""
 
 import itertools
+import mmap
 import shutil
 from collections.abc import Sequence
 from typing import Any, Final
@@ -25,8 +26,12 @@ class Opened:
         options = self._options
         map_bytes = min(2 * shutil.disk_usage(options.directory).total, MAP_MOST)  # addresses, not memory
         self._db: Any = lmdb.open(str(options.engine_directory), map_size=map_bytes, readahead=False, mode=0o700)
+        path, used_bytes = options.engine_directory / "data.mdb", self._db.info()["last_pgno"] * mmap.PAGESIZE
+        if used_bytes > path.stat().st_size + map_bytes // 2:  # LMDB need not write its last free pages
+            self._db.close()
+            raise lmdb.CorruptedError(f"MDB_CORRUPTED: the header of {path} names more pages than fit on its disk")
         self._db.reader_check()
-        self._file = DataFile(options.engine_directory / "data.mdb")
+        self._file = DataFile(path)
         self._pages_most = max(options.cache_bytes // 8 // PAGE_COST, 1)
 
     def get(self, rows: Sequence[bytes]) -> Sequence[bytes | None]:

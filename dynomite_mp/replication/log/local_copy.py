@@ -349,7 +349,8 @@ class LocalCopy:
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_any_keys()
-        if has_keys and not (may_be_own and (self.log.last or self.ballot.floor not in (START, PRIOR_KEYS))):
+        had_entries = self.log.last or (self.log.was_damaged and self.ballot.log_id)
+        if has_keys and not (may_be_own and (had_entries or self.ballot.floor not in (START, PRIOR_KEYS))):
             self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
         elif has_keys or self.log.last:
             log.warning("shard %s: the datastore has lost its keys or its position; it needs a full sync", self.name)

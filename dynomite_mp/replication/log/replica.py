@@ -337,6 +337,9 @@ class Replica(Jobs):
         self.source.end_scans()
         try:
             yield from copy.open(self._env.wall_ms() + limits.skew_ms, has_prior_keys=limits.has_prior_keys)
+            had_only_copies = copy.ballot.has_prior_keys and self._needs_founder and not copy.datastore.evicts
+            if had_only_copies and copy.position == START and not (yield from copy.has_keys()):
+                copy.promise(has_lost_writes=True)  # no leader has merged all of them
             yield from self._note_what_it_may_lose()
         finally:
             if copy.position != before or copy.contents is not Contents.EXACT:

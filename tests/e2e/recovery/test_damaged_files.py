@@ -221,6 +221,7 @@ HARMS: dict[str, Callable[[Node], object]] = {
     "name of a command": lambda node: change(file_of(node, "*/*.incr.aof"), b"DECRBY", b"DECRBX"),
     "base": lambda node: change(file_of(node, "*/*.rdb"), b"ctime", b"ctimf"),
     "manifest": lambda node: file_of(node, "*/*.manifest").write_bytes(bytes(88)),
+    "repeated lines": lambda node: append(path := file_of(node, "*/*.manifest"), path.read_bytes()),
 }
 
 

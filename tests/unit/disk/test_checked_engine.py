@@ -134,3 +134,14 @@ def test_a_gap_in_the_writes_of_an_earlier_release_is_damage(options, tmp_path):
     shutil.copytree(tmp_path / "copy", options.engine_directory, dirs_exist_ok=True)
     with pytest.raises(layout.Damaged, match="different moments"):
         CheckedEngine(options)
+
+
+@pytest.mark.parametrize("options", ["lmdb"], indirect=True)
+@pytest.mark.parametrize("byte", [140, 142])
+def test_a_wrong_number_of_pages_is_damage(options, byte):
+    content = bytearray((path := file_of_rows(options)).read_bytes())
+    for header in (0, os.sysconf("SC_PAGESIZE")):
+        content[header + byte] ^= 1
+    path.write_bytes(content)
+    with pytest.raises(layout.Damaged):
+        opened(options)

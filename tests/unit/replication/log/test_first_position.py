@@ -238,18 +238,20 @@ def test_keys_return_that_the_leaders_clock_has_expired_during_the_merge():
     assert not differences(world) and len(world.contents(world.shards[0])[leader.member]) == KEYS
 
 
-def test_the_loss_of_the_first_leaders_keys_is_reported():
+@pytest.mark.parametrize("at", [0, 1], ids=["the first leader", "a follower"])
+def test_the_loss_of_unmerged_keys_is_reported(at):
     world = World(0, 3)
-    founder, *_ = world.machines.values()
+    founder, *_ = machines = list(world.machines.values())
+    victim = machines[at]
     for machine in world.machines.values():
-        for number in range(KEYS if machine is founder else 3):
+        for number in range(KEYS if machine in (founder, victim) else 3):
             store(machine, "SET", f"k{number}", 5)
     world.limits = Limits(preferred=[founder.member])
     world.start()
     assert world.run(5, lambda: world.counts["log_synced_keys"], every_us=0)
-    founder.kill()
+    victim.kill()
     world.run(1)
-    store(founder, "FLUSHDB")
-    founder.start()
+    store(victim, "FLUSHDB")
+    victim.start()
     settle(world)
     assert any(replica_of(one).copy.ballot.has_lost_writes for one in world.machines.values())
