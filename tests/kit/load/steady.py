@@ -297,7 +297,8 @@ class SteadyClient:
     async def _connect(self) -> Link:
         host, port = self._target()
         loop = asyncio.get_running_loop()
-        began = time.monotonic()
+        began, awake = time.monotonic(), list[float]()
+        loop.call_later(STALL_S / 2, lambda: awake.append(time.monotonic()))  # a pause may end just after the timeout
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 made = loop.create_connection(lambda: Link(self.plan.is_memcache), host, port, ssl=self.plan.tls)
@@ -305,7 +306,8 @@ class SteadyClient:
                 if self.plan.protocol == 3:
                     await link.ask(b"HELLO", b"3")
         except TimeoutError:
-            if time.monotonic() - began < CONNECT_TIMEOUT_S + STALL_S:
+            was_awake = all(at < began + CONNECT_TIMEOUT_S for at in awake)
+            if was_awake and time.monotonic() - began < CONNECT_TIMEOUT_S + STALL_S:
                 raise
             return await self._connect()  # this process was paused; see SteadyLoad.watch
         self.link = link
