@@ -468,4 +468,5 @@ compile_constructors(*MESSAGES, Status)
 
 
 def known(kind: Any, fields: Sequence[Any]) -> Any:
-    return kind(*fields[: len(kind._fields)])
+    count = len(kind._fields)
+    return tuple.__new__(kind, fields) if len(fields) == count else kind(*fields[:count])

@@ -15,9 +15,10 @@ import functools
 import re
 import zlib
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import IntEnum
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS
 from dynomite_mp.replication.log.entry_log import EntryLog
@@ -66,13 +67,14 @@ class Sync(IntEnum):
     FILLS = 3  # this shard was empty, and serves no client until it has the keys
 
 
-class RemoteShard(NamedTuple):
+@dataclass(frozen=True)
+class RemoteShard:
     """A shard of another datacenter."""
 
     datacenter: str
     shard: Shard
 
-    @property
+    @functools.cached_property
     def place(self) -> int:
         return zlib.crc32(f"{self.datacenter}/{self.shard.name}".encode()) or 1
 
@@ -100,7 +102,7 @@ def place_of(origin: int) -> int:
 
 def remote_origins(origins: Mapping[int, int]) -> dict[int, int]:
     """Return the positions in the logs of other datacenters."""
-    return {origin: number for origin, number in origins.items() if RESET < origin < HOME and not origin % 2}
+    return {origin: number for origin, number in origins.items() if not origin & 1 and RESET < origin < HOME}
 
 
 def sync_of(origins: Mapping[int, int], origin: int) -> Sync:

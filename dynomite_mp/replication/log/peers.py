@@ -14,6 +14,7 @@ import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
@@ -25,6 +26,8 @@ from dynomite_mp.replication.serving import BRIEF_LAG_MS
 CLOCK_SAMPLES: Final = 8
 FLAPS, FLAPS_WITHIN_MS, DAMPED_SILENCES = 3, 2000, 2
 REMOTE_SILENCES: Final = 4  # a lost packet stalls a link between datacenters for several round trips
+PROGRESS: Final = ("position", "acknowledged", "commit", "lags", "sync")
+STANDING: Final = itemgetter(*[at for at, name in enumerate(Status._fields) if name not in PROGRESS])
 
 
 @dataclass(slots=True)
@@ -280,17 +283,11 @@ class Peers:
         return ahead if ahead > limit_us else behind if behind < -limit_us else 0
 
 
-def standing_of(statuses: Mapping[str, Status]) -> dict[str, Status]:
+def standing_of(statuses: Mapping[str, Status]) -> dict[str, object]:
     """Return the statuses without the fields that change with every entry. Elections need those, so a replica that has
     no leader keeps them."""
     return {
-        shard: status._replace(
-            position=START,
-            acknowledged=None,
-            commit=START,
-            lags=[(member, 0, BRIEF_LAG_MS) for member, _, lag_ms in status.lags if lag_ms >= BRIEF_LAG_MS],
-            sync=min(status.sync, 1),
-        )
+        shard: (STANDING(status), bool(status.sync), [one for one, _, lag_ms in status.lags if lag_ms >= BRIEF_LAG_MS])
         if status.leader
         else status
         for shard, status in statuses.items()

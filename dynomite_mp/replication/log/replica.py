@@ -136,6 +136,11 @@ class Replica(Jobs):
 
     # ---- what others see
 
+    @property
+    def leader(self) -> str:
+        """See Status."""
+        return self._leader
+
     def status(self) -> Status:
         copy, role = self.copy, self.role
         ballot = copy.ballot
@@ -549,9 +554,10 @@ class Replica(Jobs):
         in a majority again. Otherwise one of them could later be elected without it, and would undo what that majority
         has committed. So such a member joins anew, like one on a new disk, and no replica takes over a decision until
         it joins."""
-        heard, me, copy = self._heard(), self._env.me, self.copy
-        if not (decisions := decisions_in(heard)):
+        me, copy = self._env.me, self.copy
+        if not (copy.ballot.decision.serial or decisions_in(self._heard_others())):
             return
+        decisions = decisions_in(heard := self._heard())
         if me in max(decisions).lost and copy.ballot.is_member:
             self._set_role(None)
             copy.promise(is_member=False, remembers=False, decision=Decision())
@@ -570,13 +576,15 @@ class Replica(Jobs):
         return {one: own for one, own in heard.items() if one not in lost or one == self._env.me} if lost else heard
 
     def _heard(self) -> dict[str, Status]:
-        found = {
-            member: self._env.peers.status_of(member, self.shard.name)
+        return {self._env.me: self.status(), **self._heard_others()}
+
+    def _heard_others(self) -> dict[str, Status]:
+        status_of, name, own = self._env.peers.status_of, self.shard.name, self.copy.ballot.log_id
+        return {
+            member: status
             for member in self.shard.members
-            if member != self._env.me
+            if (status := status_of(member, name)) and (not own or status.log_id in (0, own))
         }
-        others = {member: status for member, status in found.items() if status and not self._is_other_log(member)}
-        return {self._env.me: self.status(), **others}
 
     def _is_other_log(self, member: str) -> bool:
         status, own = self._env.peers.all[member].statuses.get(self.shard.name), self.copy.ballot.log_id

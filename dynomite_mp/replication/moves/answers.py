@@ -37,7 +37,7 @@ def is_exact(replica: Replica) -> bool:
 def _objection(replica: Replica) -> str:
     if is_exact(replica) and not (replica.source.has_wrong_clock or replica.is_resting):
         return ""
-    return replica.trouble or ("it is not in sync" if replica.status().leader else "its shard has no elected leader")
+    return replica.trouble or ("it is not in sync" if replica.leader else "its shard has no elected leader")
 
 
 class Answers:
@@ -77,7 +77,7 @@ class Answers:
         node = self._host.log
         if node is None or (replica := node.replicas.get(pull.shard)) is None:
             self._send(address, Declined(pull.number, "it has not started the shard's log"))
-        elif not replica.status().is_open:
+        elif not replica.is_open or replica.is_resting:
             self._send(address, Declined(pull.number, replica.trouble or "its replica is not running"))
         else:
             replica.add_task(self._answer(address, replica, pull, lambda: node.connection))

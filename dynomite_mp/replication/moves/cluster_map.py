@@ -12,7 +12,7 @@ nodes, which starts the log.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple, Self
 
 from dynomite_mp.membership.topology import Node, Topology
@@ -67,7 +67,7 @@ class Layout:
 layout_of = lru_cache(maxsize=8)(Layout)
 
 
-class ClusterMap(NamedTuple):
+class MapFields(NamedTuple):
     cluster: int
     """A random number that tells the maps of two clusters apart."""
     version: int
@@ -90,6 +90,10 @@ class ClusterMap(NamedTuple):
     switched_us: int = 0
     """The time of the last switch, and at least the clock of every entry before it. 0: release 0.3.0 has dropped it."""
 
+
+class ClusterMap(MapFields):
+    """A node consults its map at every step of a change, so the map caches what follows from its fields."""
+
     @classmethod
     def of_topology(cls, topology: Topology) -> Self:
         nodes = (MapNode(member_of(one), one.dc, one.rack, one.host, one.port, one.tokens) for one in topology.nodes())
@@ -102,27 +106,27 @@ class ClusterMap(NamedTuple):
         found = cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
         return found._replace(dead=tuple(found.dead))
 
-    @property
+    @cached_property
     def layout(self) -> Layout:
         return layout_of(self.nodes, self.generation)
 
-    @property
+    @cached_property
     def next_layout(self) -> Layout:
         return layout_of(self.target if self.layout.has_log else self.nodes, self.next_generation)
 
-    @property
+    @cached_property
     def voters(self) -> Sequence[str]:
-        return _voters_of(self.nodes, self.lost)
+        return sorted(node.id for node in self.nodes if node.id not in self.lost)
 
-    @property
+    @cached_property
     def participants(self) -> Mapping[str, MapNode]:
         """The nodes that a switch waits for."""
-        return _living(self.target + self.nodes, self.lost)
+        return {node.id: node for node in self.target + self.nodes if node.id not in self.lost}
 
-    @property
+    @cached_property
     def ids(self) -> Mapping[str, str]:
         """By address."""
-        return _ids_of(self.nodes + self.target)
+        return {node.address: node.id for node in self.nodes + self.target}
 
     def next_peers(self, one: str) -> list[MapNode]:
         """Return the other live nodes of that node's datacenter after the next switch. Empty if it is not a member
@@ -162,21 +166,6 @@ class ClusterMap(NamedTuple):
             settled = self._settled(self.next_generation, self.target)
             return settled._replace(switched_us=max(clock_us, self.switched_us))
         return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
-
-
-@lru_cache(maxsize=8)
-def _voters_of(nodes: Nodes, lost: tuple[str, ...]) -> Sequence[str]:
-    return sorted(_living(nodes, lost))
-
-
-@lru_cache(maxsize=8)
-def _living(nodes: Nodes, lost: tuple[str, ...]) -> Mapping[str, MapNode]:
-    return {node.id: node for node in nodes if node.id not in lost}
-
-
-@lru_cache(maxsize=8)
-def _ids_of(nodes: Nodes) -> Mapping[str, str]:
-    return {node.address: node.id for node in nodes}
 
 
 def nodes_of(rows: Sequence[Sequence[Any]]) -> Nodes:

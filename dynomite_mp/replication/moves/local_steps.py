@@ -19,6 +19,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
@@ -306,8 +307,9 @@ class LocalSteps:
         is_idle = not self._host.has_requests() and (node is None or node.is_drained)
         self._is_drained |= is_idle or stored.id not in cluster_map.voters
         job, intake = self._transfer(last_positions(reports)), self._intake
-        own = self.report(reports)
-        if job is not None or intake is None or agreed_positions({**reports, stored.id: own}) is None:
+        others = {name: one for name, one in reports.items() if name != stored.id}
+        own = None if job is not None or agreed_positions(others) is None else self.report(reports)
+        if intake is None or agreed_positions({**others, stored.id: own}) is None:
             return job
         self._is_frozen |= not any(replica.has_job for replica in self._replicas)
         homes = next_logs.latest_homes(report.homes for report in reports.values() if report)
@@ -425,31 +427,32 @@ class LocalSteps:
 
     # ---- what the others are told
 
-    def report(self, reports: Mapping[str, Report | None]) -> Report:
+    def report(self, reports: Mapping[str, Report | None], *, was_removed: bool = False) -> Report:
         stored, replicas, intake = self._store.stored, self._replicas, self._intake
+        report = partial(Report, was_removed=was_removed)
         if self._has_no_log:
-            return Report(waits_for="it does not run the replication log", has_failed=True)
-        report = Report(is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
-        report = report._replace(incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
+            return report(waits_for="it does not run the replication log", has_failed=True)
+        report = partial(report, is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
+        report = partial(report, incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
         if stored.map is not None and (node := stored.map.layout.nodes.get(stored.id)):
             leading = filter(serving_leader, replicas)
             led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}
-            report = report._replace(led=led, emptied=[one.shard.name for one in replicas if one.copy.ballot.empty_at])
+            report = partial(report, led=led, emptied=[one.shard.name for one in replicas if one.copy.ballot.empty_at])
         if stored.old_writes:
-            return report._replace(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
+            return report(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
         if stored.map is None or not self._takes_part:
             if self._returning is not None:
-                return report._replace(waits_for=RETURNS_KEYS, has_last_copies=True, returns_keys=True)
+                return report(waits_for=RETURNS_KEYS, has_last_copies=True, returns_keys=True)
             if stored.map is not None and stored.awaits_others and self._last_copies(stored.map, reports):
                 layout = stored.map.layout
                 absent = (one for own in layout.shards.values() for one in own if not leaders_of(one, layout, reports))
                 returns_keys = any(common(shard.ranges, stored.given) for shard in absent)
-                return report._replace(waits_for=LAST_COPIES, has_last_copies=True, returns_keys=returns_keys)
-            return report._replace(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
+                return report(waits_for=LAST_COPIES, has_last_copies=True, returns_keys=returns_keys)
+            return report(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
-        report = report._replace(is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
+        report = partial(report, is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
         if not stored.map.is_paused:
-            return report._replace(waits_for=self._waits_for(stored.map))
+            return report(waits_for=self._waits_for(stored.map))
         fields: dict[str, Any] = {"is_drained": self._is_drained, "has_failed": intake is None}
         others = (one for name, one in reports.items() if name != stored.id)
         if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
@@ -460,7 +463,7 @@ class LocalSteps:
                 version, homes = intake.prepared
                 if version == stored.map.version:
                     fields |= {"is_prepared": True, "prepared_homes": homes}
-        return report._replace(**fields)
+        return report(**fields)
 
     @property
     def _store_trouble(self) -> str:
@@ -484,7 +487,7 @@ class LocalSteps:
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]
         for replica in self._replicas:
             name, role = replica.shard.name, replica.role
-            if not replica.status().leader:
+            if not replica.leader:
                 return NO_LEADER % name
             if not is_exact(replica) or replica.is_resting:
                 return replica.trouble or f"its replica of shard {name} is not in sync"

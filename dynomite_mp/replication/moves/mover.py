@@ -425,7 +425,7 @@ class Mover:
         return {one: self.reports.get(one) for one in self.map.participants}
 
     def _report(self) -> Report:
-        report = self.steps.report(self._participants_reports())._replace(was_removed=self.was_removed)
+        report = self.steps.report(self._participants_reports(), was_removed=self.was_removed)
         if not self.map.version:  # the state of its replicas would cause reports that nobody needs
             report = Report(rings=self._rings, is_pinned=bool(self.store.stored.pinned))
         if self.id in self.map.participants:

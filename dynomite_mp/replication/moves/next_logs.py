@@ -42,7 +42,7 @@ REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a
 def is_settled(replica: Replica, lost: Collection[str]) -> bool:
     """Return whether the other datacenters have all its writes, merged ones included, if it leads. `lost` are
     members."""
-    if not is_exact(replica) or replica.status().leader in lost:
+    if not is_exact(replica) or replica.leader in lost:
         return False
     if not isinstance(leader := replica.role, Leader):
         return True

@@ -119,7 +119,7 @@ class MovingDisaster(Disaster):
         if KEPT.isdisjoint(fact.key for fact in self.ledger.excused):
             for machine in world.members:
                 owns = [world.keys_in(shard) for shard in current.layout.shards_at(current.ids[machine.address])]
-                found = {key for key in KEPT.intersection(machine.store.keys.values) if any(one(key) for one in owns)}
+                found = {key for one in owns for key in filter(one, KEPT.intersection(machine.store.keys.values))}
                 if gone := [key for key in self._kept.get(machine, set()) - found if any(one(key) for one in owns)]:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
                 self._kept[machine] = found

@@ -10,6 +10,7 @@ import itertools
 import re
 from collections import Counter, deque
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from random import Random
 
 from dynomite_mp.datastore.interface import StoreOptions
@@ -60,6 +61,7 @@ class World:
         self.counts = Counter()
         self.cut = set()  # (sender, target)
         self.resetting = set()  # members whose connections are reset by each frame of more than one packet
+        self._owns = {}  # by token ranges
         self._events = []
         self._order = itertools.count()
         self.delay_us = delay_ms * 1000
@@ -106,7 +108,13 @@ class World:
         return self._maps[datacenter].index_of(self.token_of(key))
 
     def keys_in(self, shard):
-        return lambda key: any(first <= self.token_of(key) <= last for first, last in shard.ranges)
+        def owns(key):
+            token = self.token_of(key)
+            return any(first <= token <= last for first, last in shard.ranges)
+
+        if shard.ranges not in self._owns:
+            self._owns[shard.ranges] = lru_cache(maxsize=256)(owns)
+        return self._owns[shard.ranges]
 
     def latency_us(self):
         return self.rng.choice((50, 100, 100, 200, 200, 400, 3000))
