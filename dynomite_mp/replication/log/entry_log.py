@@ -87,7 +87,8 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
 
 
 class EntryLog:
-    """`was_damaged`: at the start, the files did not have all that had been written to them."""
+    """`was_damaged`: at the start, the files did not have all that had been written to them. `was_emptied`: they
+    had lost all their entries."""
 
     def __init__(self, disk: Disk, datastore: Datastore | None = None) -> None:
         self._disk = disk
@@ -101,7 +102,8 @@ class EntryLog:
         stored = unsealed(disk.load("terms"))
         self.terms: Terms = [(term, first) for term, first in stored or () if first <= self.last]
         newest = self.read(self.last, 0)
-        self.was_damaged = self._records.was_damaged or bool(stored and not self.last)
+        self.was_emptied = bool(stored and not self.last)
+        self.was_damaged = self._records.was_damaged or self.was_emptied
         if self.last and (not self.terms or (newest and entry_of(newest[0]).term != self.term)):
             self.was_damaged = True
             self._find_terms()

@@ -349,7 +349,7 @@ class LocalCopy:
 
     def _open_without_record(self, *, may_be_own: bool) -> Job[None]:
         has_keys = yield from self.has_any_keys()
-        had_entries = self.log.last or (self.log.was_damaged and self.ballot.log_id)
+        had_entries = self.log.last or (self.log.was_emptied and self.ballot.log_id)
         if has_keys and not (may_be_own and (had_entries or self.ballot.floor not in (START, PRIOR_KEYS))):
             self.mark_lost(Remains.NOTHING, Contents.UNKNOWN)
         elif has_keys or self.log.last:

@@ -17,7 +17,6 @@ Invariants:
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -120,9 +119,9 @@ class LocalSteps:
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
         # It may have reported that it is prepared before it was restarted.
         self._is_frozen = store.stored.map is not None and store.stored.map.is_paused
-        if (own := store.stored.map) and not self.is_active and self.former_shards(own, store.stored.id):
-            with suppress(OSError):  # an operator has restored a newer map; on a full disk the keys count as foreign
-                next_logs.mark_missed(host.disk(shard.name) for shard in own.layout.shards_at(store.stored.id))
+        if (own := store.stored.map) and not self.is_active:
+            former = self.former_shards(own, store.stored.id)
+            next_logs.note_restored_map(host.disk, former, own.layout.shards_at(store.stored.id))
 
     @property
     def _takes_part(self) -> bool:

@@ -5,8 +5,9 @@ version of the paused map. So a record from an earlier pause, in a datastore tha
 causes a full sync. Each log has merged entry 1 of the other datacenters' logs, so they send no keys again.
 """
 
+import logging
 import zlib
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, START, entry_of
@@ -28,6 +29,7 @@ from dynomite_mp.replication.datacenters.origins import (
 )
 from dynomite_mp.replication.datacenters.rounds import awaits_keys
 from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
@@ -35,6 +37,8 @@ from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
+
+log = logging.getLogger("dynomite_mp.io")
 
 REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a follower
 
@@ -176,6 +180,16 @@ def mark_missed(disks: Iterable[Disk]) -> None:
     for disk in disks:
         if disk.load("ballot") is None:
             disk.save("ballot", missed_ballot(), sync=True)
+
+
+def note_restored_map(disk_of: Callable[[str], Disk], former: Iterable[str], shards: Iterable[Shard]) -> None:
+    """Mark the shards as missed if an operator has put a newer map beside the logs of former shards. A log that never
+    had an entry shows nothing about the keys, which may be those of another application."""
+    try:
+        if any(unsealed(disk_of(name).load("terms")) for name in former):
+            mark_missed(disk_of(shard.name) for shard in shards)
+    except OSError as failure:
+        log.error("the files of the restored map's shards cannot be written: %s; fix that and restart", failure)
 
 
 def first_ballot(cluster_map: ClusterMap) -> bytes:

@@ -135,3 +135,18 @@ def test_a_request_that_both_sides_have_executed_counts_once_after_an_overflow()
     settle(world)
     assert (stored(leader, "n"), len(stored(leader, "jobs"))) == (b"1", 2)
     assert [name[1].split(b"\r\n")[4] for name in world.counts if name[0] == "set aside"] == [b"n", b"jobs"]
+
+
+def test_foreign_keys_stay_after_damage_to_a_log_that_never_had_an_entry():
+    world = started()
+    leader, _, machine = leader_first(world)
+    ask(leader, "SET", "k", 1, **QUORUM)
+    replace_disk(machine)
+    machine.store.keys.values[b"foreign"] = b"1"
+    machine.start()
+    assert world.run(5, lambda: replica_of(machine).copy.ballot.log_id)
+    machine.kill()
+    machine.disks[world.shards[0].name].logs["entries"].items.append((bytes(64), 1))
+    machine.start()
+    world.run(5)
+    assert stored(machine, "foreign") == b"1" and "FLUSHALL" in replica_of(machine).trouble

@@ -9,6 +9,7 @@ from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters.catch_up import FILL
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.ports import Stored
+from tests.sim.log.disk import MemoryDisk
 from tests.sim.log.moves import MovingWorld, described
 from tests.sim.log.runs import ask, partition
 
@@ -378,3 +379,15 @@ def test_the_keys_of_an_old_machine_with_a_restored_map_are_not_foreign():
     machine.stop_store()
     start([machine], {machine: (*copies[machine][:2], machine.stored)}, with_position=True)
     assert settle(world) == expected(changed=b"new")
+
+
+def test_foreign_keys_stay_beside_a_restored_map_and_an_empty_former_log():
+    world, copies = changed(racks=3)
+    *_, machine = copies
+    machine.kill()
+    machine.stop_store()
+    keys = type(machine.store.keys)()
+    keys.values.update(expected(foreign=b"1"))
+    start([machine], {machine: (keys, {name: MemoryDisk() for name in copies[machine][1]}, machine.stored)})
+    world.run(5)
+    assert machine.store.keys.values.items() >= expected(foreign=b"1").items()
