@@ -168,6 +168,8 @@ class ReplicationMode:
             self._current.discard(member_of(link.node))
             self._asked.discard(member_of(link.node))
             self.fanout.primary.ranks.pop(link.node.address.encode(), None)  # it may return as another process
+            if link.is_up:
+                self.fanout.primary.predecessors.note_connected(link.node.address.encode())
             self._update_event.set()
         if link.is_up and link.times_up > 1:
             self.catch_up.check()
@@ -279,7 +281,7 @@ class ReplicationMode:
         assert self._topology is not None
         addresses[self._name] = self._topology.local.address
         ranked = [] if switch.is_starting else ranked  # a node that has not heard its peers would rank first
-        self.fanout.primary.ranks = {addresses[name].encode(): len(ranked) - at for at, name in enumerate(ranked)}
+        self.fanout.primary.set_ranks({addresses[name].encode(): len(ranked) - at for at, name in enumerate(ranked)})
         earlier = [name for name, report in reports.items() if report.release is Release.EARLIER]
         self.catch_up.earlier = {addresses[name].encode() for name in earlier}
         met = [link for link in links if link.times_up]

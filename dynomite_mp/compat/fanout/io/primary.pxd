@@ -3,6 +3,7 @@ cimport cython
 from libc.stdint cimport uint32_t
 
 from dynomite_mp.compat.fanout.io.plans cimport Plans
+from dynomite_mp.compat.fanout.io.predecessors cimport Predecessors
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.protocol.buffer cimport Buf
 from dynomite_mp.protocol.command_lookup cimport CommandRow
@@ -27,7 +28,8 @@ cdef class Primary:
     cdef Plans plans
     cdef Targets targets
     cdef Buf written
-    cdef public dict ranks          # by address; a node that is missing is never the primary
+    cdef readonly Predecessors predecessors
+    cdef readonly dict ranks        # by address; a node that is missing is never the primary
 
     cdef int rack_of(self, uint32_t token) except -2
     cdef bint is_here(self, uint32_t token) except -1

@@ -1,8 +1,13 @@
 from collections.abc import Container
 from typing import final
 
+from dynomite_mp.compat.fanout.io.predecessors import Predecessors
+
 @final
 class Primary:
-    ranks: dict[bytes, int]
-
+    @property
+    def ranks(self) -> dict[bytes, int]: ...
+    @property
+    def predecessors(self) -> Predecessors: ...
+    def set_ranks(self, ranks: dict[bytes, int]) -> None: ...
     def ask_for_value(self, key: bytes, asked: Container[bytes]) -> bool: ...

@@ -17,6 +17,7 @@ from libc.stdint cimport uint32_t
 from libc.string cimport memset
 
 from dynomite_mp.compat.fanout.io.plans cimport Plans
+from dynomite_mp.compat.fanout.io.predecessors cimport Predecessors
 from dynomite_mp.compat.fanout.io.state cimport State
 from dynomite_mp.membership.route cimport NO_OWNER, PLAN_AT_PRIMARY, PLAN_ONE_WRITE, PLAN_TO_PRIMARY
 from dynomite_mp.protocol.buffer cimport buf_clear, buf_free, buf_init, buf_len, buf_ptr
@@ -53,10 +54,15 @@ cdef class Primary:
         self.plans = plans
         self.targets = plans.targets
         self.ranks = {}
+        self.predecessors = Predecessors(path, owners)
         buf_init(&self.written)
 
     def __dealloc__(self):
         buf_free(&self.written)
+
+    def set_ranks(self, dict ranks):
+        self.ranks = ranks
+        self.predecessors.note_ranks(ranks)
 
     cdef int rack_of(self, uint32_t token) except -2:
         """Return the rack of a token's primary, or NO_RACK."""
@@ -97,6 +103,8 @@ cdef class Primary:
         if node == self.owners.table.local_node:
             if not request.is_write or self.path.holds_writes:      # a held write has no effect to send
                 return DOWN
+            if request.parent == NULL and self.predecessors.may_send_effects(request.token):
+                return HOLD
             request.mode = PLAN_AT_PRIMARY
             if request.timestamp:
                 self.plans.timestamps.restamp(request, p, n)
