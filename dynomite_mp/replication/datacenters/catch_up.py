@@ -80,7 +80,7 @@ class CatchUp:
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
         self._held = {} if copy.has_position else old_keys.held_writes(copy, positions.place)
-        self._preferred = ""  # the datacenter that an operator has chosen to replace outdated keys
+        self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
         # At a cluster's first start, the other datacenters may not be running yet.
         self._may_be_first = self._held == old_keys.UNKNOWN and not has_generation(env.me)
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
@@ -180,9 +180,7 @@ class CatchUp:
             self._busy_ms = now_ms
 
     def _may_replace(self, shipper: Shipper, status: RemoteStatus) -> bool:
-        own, positions = self._copy.origins, self._positions
-        has_all = old_keys.has_held_writes(status.origins, positions.place, own, {positions.origin, *own})
-        return has_all or shipper.remote.datacenter == self._preferred
+        return self._fills.has_held_writes(status) or shipper.remote.datacenter == self._preferred
 
     @property
     def _is_undecided(self) -> bool:
@@ -326,7 +324,8 @@ class CatchUp:
         self._fills.lost.update(order.lost)
         has_no_source = self._is_outdated or all(map(self.is_absent, self._shippers))
         self._gives_up |= has_no_source and bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
-        self._gives_up |= self._is_outdated and order.leader == self._env.me
+        if self._is_outdated and order.leader == self._env.me:
+            self._gives_up, self._preferred = True, self._env.datacenter
         for one in self._blocked if self.state is CatchingUp.WAITS else ():
             if order.leader in one.remote.shard.members and self._is_outdated:
                 self._preferred = one.remote.datacenter
@@ -339,7 +338,8 @@ class CatchUp:
         origins = self._copy.origins
         gives_up, self._gives_up = self._gives_up and self._has_begun_fill and self._round is None, False
         if gives_up:
-            return {FILL: origins[FILL] + 1, **self._positions.new_base()}
+            merged = self._fills.merged_before(is_chosen=self._preferred == self._env.datacenter)
+            return {FILL: origins[FILL] + 1, **self._positions.new_base(), **merged}
         left, self._left = {one: clock for one, clock in self._left.items() if clock > origins.get(one, 0)}, {}
         return {**left, NOTICE: self._copy.log.number_of(self._copy.log.last + 1)} if left else {}
 

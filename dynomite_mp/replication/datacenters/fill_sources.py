@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters import old_keys
+from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
@@ -33,6 +34,18 @@ class FillSources:
         """Return whether it has followed a log that this shard has lost. An empty or outdated shard has not."""
         since = {self._positions.origin, *self._copy.origins}
         return old_keys.followed(status.origins, self._positions.place, since) > 0
+
+    def has_held_writes(self, status: RemoteStatus) -> bool:
+        own, positions = self._copy.origins, self._positions
+        return old_keys.has_held_writes(status.origins, positions.place, own, {positions.origin, *own})
+
+    def merged_before(self, *, is_chosen: bool) -> dict[int, int]:
+        """Return the origins that say which entries the keys may already have, if they stay without a position.
+
+        A source may send its whole log again. The shard then asks for the values, so that no write counts twice. Only
+        an operator's choice gives up the shard's unsent writes of those keys."""
+        statuses = (one.status for one in self._shippers if one.status and self.has_followed(one, one.status))
+        return {slot(Slot.HELD, one.origin): one.sent for one in statuses if is_chosen or self.has_held_writes(one)}
 
     def best(self, sources: Sources, *, needs_all: bool) -> list[Shipper]:
         """Return the sources of the most complete datacenter."""

@@ -252,6 +252,8 @@ class Positions:
     def may_have_copied(self, origin: int, number: int) -> bool:
         """Return whether a value may already have that entry's writes, and the shard has lost the marks that say so."""
         origins = self._copy.origins
+        if number <= origins.get(slot(Slot.HELD, origin), 0):
+            return True
         is_contained = number <= origins.get(slot(Slot.COPIED, origin), 0)
         return is_contained and self._copy.log.indexed_after >= origins[slot(Slot.COPIED)]
 

@@ -391,3 +391,22 @@ def test_foreign_keys_stay_beside_a_restored_map_and_an_empty_former_log():
     start([machine], {machine: (keys, {name: MemoryDisk() for name in copies[machine][1]}, machine.stored)})
     world.run(5)
     assert machine.store.keys.values.items() >= expected(foreign=b"1").items()
+
+
+@pytest.mark.parametrize("keeps_files", [True, False])
+def test_keys_that_an_operator_keeps_get_no_write_twice(keeps_files):
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    world.start()
+    settle(world)
+    first, second = world.members
+    assert ask(first, "INCR", "counter") == 1
+    assert world.run(1, lambda: b"counter" in second.store.keys.values)
+    heal = apart(world, [second])
+    assert ask(second, "SET", "unsent", "v", level="DC_QUORUM") == b"OK"
+    stop(world, "dc2")
+    heal()
+    copies = {second: (second.store.snapshot(), second.files(), second.stored)}
+    without_position(second, copies, keeps_files=keeps_files)
+    world.run(5)
+    second.happen(second.life, second.node.decide, Decide((), second.member, False))
+    assert settle(world) == {b"counter": b"1", b"unsent": b"v"}
