@@ -51,7 +51,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import rollbacks
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, judge
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead, judge
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
@@ -65,8 +65,8 @@ from dynomite_mp.replication.datacenters.marks import (
 )
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, slot
-from dynomite_mp.replication.datacenters.shipper import by_first_key, sent_value
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
+from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -316,7 +316,7 @@ class Arrivals:
             _, form = self.to_send.get(key, (True, WHOLE))
             self.to_send[key] = True, max(WHOLE, form)
             return []
-        is_needed = needed_at == place_of(self._own)
+        is_needed = needed_at == place_of(self._own) or (needed_at == EVERYWHERE and not self._has_lost_entries(entry))
         window = self._window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
         if marks := self._marks.get(key):
@@ -344,6 +344,10 @@ class Arrivals:
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
         return [(self._repeated(value, standing), timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+
+    def _has_lost_entries(self, entry: Arrived) -> bool:
+        """Return whether the sender is missing entries of its own. Its checkpoint may still have their writes."""
+        return is_ahead(remote_origins(self._origins), {**entry.seen, entry.origin: UNLIMITED}, entry.place)
 
     def _may_get(self, missing: Sequence[Mark]) -> bool:
         """Return whether the sender is missing writes that its next value may have. A sender that waits for an operator

@@ -71,7 +71,7 @@ QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 
 class Peering:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy) -> None:
-        self._env, self._name, self._copy = env, shard.name, copy
+        self._env, self._name, self._copy, self._has_replicas = env, shard.name, copy, len(shard.members) > 1
         self._is_cache = copy.datastore.flush_rules is not None
         self._entry_clock = EntryClock(env.host.wall_us, env.monotonic_us, is_cache=self._is_cache)
         self._positions = positions = Positions(env, shard, copy)
@@ -121,7 +121,7 @@ class Peering:
             of_keys = yield from self.catch_up.origins_of_keys()
             copy.origins = copy.origins_with(({START: copy.log.last, **of_keys},))
         elif may_miss_entries:
-            copy.origins = copy.origins_with((self._positions.renewed(copy.log.last),))
+            yield from rollbacks.renew_origin(copy, self._positions, has_replicas=self._has_replicas)
         yield from self.catch_up.begin()
         self.find_receivers()
 

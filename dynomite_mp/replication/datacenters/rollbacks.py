@@ -6,13 +6,20 @@ all lost ones.
 
 The shard takes a new origin and stores the fork. Every shard that hears of it asks the others to look at its changed
 keys. Their catch-ups fetch all keys that the origin has written behind the fork, and compare those writes by clock.
+
+After an unclean election, the shard expects a rollback, and takes its new origin before it sends anything.
 """
 
 from collections.abc import Iterable, Mapping
 
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import EXPECT, KEYS, KIND, SEQ, SOURCE, WANTED, WRITES
 from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.unconfirmed import MERGED
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
 def stored(forks: Seen) -> dict[int, int]:
@@ -44,3 +51,39 @@ def _last_clock(marks: Marks, origin: int, fork: int) -> int:
     write = marks.writes.get(origin)
     value = marks.unseen_value({origin: fork}) if marks.value and marks.value.origin == origin else 0
     return max(value, write.clock if write and write.number > fork else 0)
+
+
+def renew_origin(copy: LocalCopy, positions: Positions, *, has_replicas: bool) -> Job[None]:
+    """Take a new origin after an unclean election."""
+    last = _last_numbered(copy)
+    # A sole replica commits each entry that it logs. A key that has expired early would be sent as a deletion.
+    if has_replicas and not copy.may_miss_keys:
+        yield from _mark_uncommitted(copy, last)
+    copy.origins = copy.origins_with((positions.renewed(last),))
+
+
+def _last_numbered(copy: LocalCopy) -> int:
+    """Return the last entry that keeps the former origin.
+
+    A lost epoch may have used the numbers of an isolated leader's entries. No datacenter has those, so they can take
+    the new origin. The exception are copied files, whose original may have sent them."""
+    entries, ballot = copy.log, copy.ballot
+    if not ballot.unmerged_from:
+        return entries.last
+    term, copied = ballot.copied
+    is_copied = entries.first <= copied <= entries.last and entries.term_at(copied) == term
+    return max(entries.position_at(entries.last)[SEQ], copy.commit, copied * is_copied)
+
+
+def _mark_uncommitted(copy: LocalCopy, last: int) -> Job[None]:
+    """Put the keys of the uncommitted entries up to `last` into the next checkpoint. A position in a lost epoch claims
+    those entries, although the datacenter may never have got them."""
+    for page in copy.log.pages(max(copy.commit, copy.log.first - 1)):
+        if page[0].seq > last:
+            return
+        operations = (one for entry in page if entry.seq <= last for one in entry.operations)
+        own = (write for one in operations if one[SOURCE] not in MERGED for write in one[WRITES])
+        keys = (key for write in own if write[KIND] not in (WANTED, EXPECT) for key in write[KEYS])
+        copy.mark_dirty(keys, copy.log.last + 1)
+        if page[-1].seq < last:
+            yield from copy.datastore.pause()

@@ -52,6 +52,9 @@ from dynomite_mp.replication.log.stream import Pending, Stream
 IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MOST = 256 << 10, 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
 PATIENCE_SILENCES: Final = 2
+EVERYWHERE: Final = 0
+"""As the place that needs a value. A checkpoint may have writes that no entry has sent. A receiver that ignored the
+values of the keys that it has written meanwhile would keep only a part of a transaction."""
 STATUS_ORIGIN: Final = RemoteStatus._fields.index("origin")
 
 
@@ -234,7 +237,7 @@ class Shipper:
         writes: list[Write] = []
         lengths: list[tuple[int, int]] = []
         for time, run in groupby(timed_operations(entry), itemgetter(1)):
-            own = [write for operation, _, _ in run for write in _sent_writes(entry, operation, self.remote.place)]
+            own = [write for operation, _, _ in run for write in _sent_writes(entry, operation)]
             if self._owns is not None:
                 own = [part for write in own for part in owned_writes(self._copy.datastore, write, self._owns)]
             if own:
@@ -243,14 +246,12 @@ class Shipper:
         return writes, lengths
 
 
-def _sent_writes(entry: Entry, operation: Operation, receiver: int) -> list[Write]:
-    """A checkpoint may have writes that no entry has sent, so its receiver needs the values. Otherwise it would ignore
-    those of the keys that it has written meanwhile, and would keep only a part of a transaction."""
+def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:
     own = operation[WRITES]
     if own and own[0][KIND] == CHECKPOINT:
         stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
         whole = by_first_key([write for write in own if write[KEYS] not in stale])
-        return [sent_value(key, values, receiver, {}, Lifetime()) for key, values in whole.items()]
+        return [sent_value(key, values, EVERYWHERE, {}, Lifetime()) for key, values in whole.items()]
     if not own or operation[SOURCE] in (FROM_REMOTE, FROM_REMOTE_VALUE) or is_kept(own[0]):
         return []
     return [write for write in own if write[KEYS] and write[KIND] != CANCELLED]

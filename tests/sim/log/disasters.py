@@ -170,6 +170,13 @@ OTHERS = {
 FAULTS = (*LINKS, *DAMAGES, *OTHERS)
 
 
+def predates_empty_start(machine, replica):
+    """The node leaves such a snapshot alone, because it may be the only copy of the former keys."""
+    record = record_in(machine.store.keys.values.get(RESERVED + replica.shard.name.encode()))
+    ballot, terms = replica.copy.ballot, replica.copy.log.terms
+    return record and (0 < record.log_id != ballot.log_id or ballot.has_lost(record, terms))
+
+
 class Disaster:
     """`faults`: draw only among these."""
 
@@ -330,12 +337,9 @@ class Disaster:
     def _operate(self):
         """Take the first choice that `recover` offers. All machines are running, so it names a leader."""
         for machine in self.world.machines.values():
-            for name, replica in machine.node.replicas.items():
-                record = record_in(machine.store.keys.values.get(RESERVED + name.encode()))
-                ballot, terms = replica.copy.ballot, replica.copy.log.terms
-                is_earlier = record and (0 < record.log_id != ballot.log_id or ballot.has_lost(record, terms))
-                if is_earlier and "FLUSHALL" in replica.trouble:
-                    self.note("the operator empties", machine.member)  # its snapshot predates an empty start
+            for replica in machine.node.replicas.values():
+                if predates_empty_start(machine, replica) and "FLUSHALL" in replica.trouble:
+                    self.note("the operator empties", machine.member)
                     self.switch_off(machine)
                     self.damage(machine, empty_datastore)
                     self.switch_on(machine)

@@ -195,7 +195,8 @@ class MovingDisaster(Disaster):
                 self.order(machine, lambda replica: replica.accept_loss())
         for machine in sorted(self.world.machines.values(), key=lambda one: one.datacenter == "dc1"):
             for replica in machine.node.replicas.values() if machine.node else ():
-                if "FLUSHALL" in replica.trouble and machine in self._unmapped:  # nothing shows whose keys they are
+                is_unknown = machine in self._unmapped  # nothing shows whose keys they are
+                if "FLUSHALL" in replica.trouble and (is_unknown or disasters.predates_empty_start(machine, replica)):
                     self.note("the operator empties", machine.member)
                     self.switch_off(machine)
                     self.damage(machine, DAMAGES["empty_datastore"])
