@@ -180,7 +180,7 @@ class CatchUp:
             self._busy_ms = now_ms
 
     def _may_replace(self, shipper: Shipper, status: RemoteStatus) -> bool:
-        return self._fills.has_held_writes(status) or shipper.remote.datacenter == self._preferred
+        return self._fills.is_as_new(shipper, status) or shipper.remote.datacenter == self._preferred
 
     @property
     def _is_undecided(self) -> bool:

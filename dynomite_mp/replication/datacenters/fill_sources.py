@@ -35,9 +35,14 @@ class FillSources:
         since = {self._positions.origin, *self._copy.origins}
         return old_keys.followed(status.origins, self._positions.place, since) > 0
 
-    def has_held_writes(self, status: RemoteStatus) -> bool:
+    def _has_held_writes(self, status: RemoteStatus) -> bool:
         own, positions = self._copy.origins, self._positions
         return old_keys.has_held_writes(status.origins, positions.place, own, {positions.origin, *own})
+
+    def is_as_new(self, source: Shipper, status: RemoteStatus) -> bool:
+        """Return whether the source has all writes that the keys without a position may have."""
+        vector = self._positions.shared(source.remote.place, status.origins, source.remote.place)
+        return self._has_held_writes(status) and old_keys.has_merged_writes(vector, self._copy.origins)
 
     def merged_before(self, *, is_chosen: bool) -> dict[int, int]:
         """Return the origins that say which entries the keys may already have, if they stay without a position.
@@ -45,7 +50,7 @@ class FillSources:
         A source may send its whole log again. The shard then asks for the values, so that no write counts twice. Only
         an operator's choice gives up the shard's unsent writes of those keys."""
         statuses = (one.status for one in self._shippers if one.status and self.has_followed(one, one.status))
-        return {slot(Slot.HELD, one.origin): one.sent for one in statuses if is_chosen or self.has_held_writes(one)}
+        return {slot(Slot.HELD, one.origin): one.sent for one in statuses if is_chosen or self._has_held_writes(one)}
 
     def best(self, sources: Sources, *, needs_all: bool) -> list[Shipper]:
         """Return the sources of the most complete datacenter."""

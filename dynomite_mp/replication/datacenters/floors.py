@@ -64,8 +64,9 @@ class Floors:
         return [self._of_source(source, mine) for source in self._positions.sharing[place] & self._shippers.keys()]
 
     def given_up(self, place: int) -> Seen:
-        """Return the copied floors whose values an operator gives up by choosing that shard."""
-        return reduce(joined, (floor for floor, _ in self._copied(place)), Seen())
+        """Return the floors whose values an operator gives up by choosing that shard. The shard's own floor may have
+        returned in the marks of a third datacenter's values."""
+        return reduce(joined, (floor for floor, _ in self._copied(place)), self._positions.floor(place))
 
     def spread(self) -> dict[int, int]:
         """Return the origins that end the orphaned floors, once all datacenters have fetched the changed keys."""

@@ -46,14 +46,15 @@ def predate_switch(copy: LocalCopy) -> Job[bool]:
 
 
 def held_writes(copy: LocalCopy, place: int) -> dict[int, int]:
-    """Return origins that say which of the shard's own writes its keys may have. The log must not have begun anew."""
+    """Return origins that say which writes the shard's keys may have. The log must not have begun anew."""
     newest = next(map(entry_of, copy.log.read(copy.log.last, 0)), None)
     if newest is None or copy.contents is Contents.UNKNOWN:
         return UNKNOWN
     number = copy.log.number_of(newest.seq)
     has_writes = any(one[WRITES] and one[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in newest.operations)
     held = number if has_writes else newest.seen.get(WRITTEN, number)
-    return {HELD: held, HELD_BASE: _last_base(newest.seen, place)}
+    merged = {slot(Slot.HELD, one, 1): last for one, last in remote_origins(newest.seen).items()}
+    return {HELD: held, HELD_BASE: _last_base(newest.seen, place), **merged}
 
 
 def _last_base(origins: Mapping[int, int], place: int) -> int:
@@ -71,3 +72,8 @@ def followed(theirs: Mapping[int, int], place: int, since: Collection[int]) -> i
 
 def has_held_writes(theirs: Mapping[int, int], place: int, own: Mapping[int, int], since: Collection[int]) -> bool:
     return followed(theirs, place, since) >= own.get(HELD, 0) and _last_base(theirs, place) >= own.get(HELD_BASE, 0)
+
+
+def has_merged_writes(vector: Mapping[int, int], own: Mapping[int, int]) -> bool:
+    """Return whether a source has what the shard's former log had merged from the origins of that vector."""
+    return all(last >= own.get(slot(Slot.HELD, origin, 1), 0) for origin, last in vector.items())

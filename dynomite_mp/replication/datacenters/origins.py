@@ -47,7 +47,7 @@ class Slot(IntEnum):
     COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base;
-    # of an origin: those keys have stayed, and may have its writes up to here
+    # of an origin and 1: the same for its writes; of an origin: the keys have stayed, and may have its writes to here
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
     FLUSH = 20

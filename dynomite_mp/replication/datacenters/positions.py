@@ -16,7 +16,7 @@ from typing import Final
 
 from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
 from dynomite_mp.replication.datacenters.deadlines import own_offset
-from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
     BASE_LEAST,
     HAS_RANGES,
@@ -261,8 +261,17 @@ class Positions:
         return {key: self.resolved(row.marks) for key, row in self._copy.log.changes.get(keys).items() if row.marks}
 
     def resolved(self, packed: bytes) -> Marks:
-        """Give the shard's own writes in a row of the table their origin."""
-        return Marks.unpacked(packed).resolved(lambda number: self.origin_at(number & SEQ_MASK))
+        """Give the shard's own writes in a row of the table their origin.
+
+        A row has only the last of them, so any former origin may have written the key too. That matters to a datacenter
+        that has merged the later write while it was missing the end of a former origin."""
+        marks = Marks.unpacked(packed)
+        if self.start and (own := marks.writes.get(OWN)):
+            origins, log = self._copy.origins, self._copy.log
+            ends = ((one, origins.get(slot(Slot.END, one), 0)) for one in remote_origins(origins))
+            former = {one: log.number_of(end) for one, end in ends if 0 < end < own.number & SEQ_MASK}
+            marks.add_unknown({one: min(last, origins[one]) for one, last in former.items()})
+        return marks.resolved(lambda number: self.origin_at(number & SEQ_MASK))
 
     def restrict(self, place: int, marks: Marks) -> Marks:
         """Drop the marks of origins that have no key of that shard, which never hears of them. A floor adds those."""
