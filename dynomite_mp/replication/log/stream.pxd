@@ -29,7 +29,7 @@ cdef class Stream:
     cdef public str leader
     cdef public bint is_due
     cdef bint _is_inquiring
-    cdef double _resend_ms, _patience_ms, _first_patience_ms
+    cdef double _resend_ms, _inquire_ms, _patience_ms, _first_patience_ms
 
     cdef double _inquiry_ms(self) except? -1
     cpdef take(self, Pending pending)

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
+from dynomite_mp.protocol.log.entries import RESET
 from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Requests
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.bulk import LARGE_REPLIES, REPLIES, REQUESTS
@@ -75,7 +76,7 @@ class Stream:
         self._through = 0  # the highest number that was sent
         self._is_inquiring = False
         self._stuck: tuple[str, Sequence[int]] = "", ()  # see Held, with the leader that has said so
-        self._resend_ms = 0.0
+        self._resend_ms = self._inquire_ms = 0.0
         self._patience_ms = 0.0
         self._first_patience_ms = patience_ms or env.limits.silence_ms / 2
 
@@ -149,6 +150,10 @@ class Stream:
     def tick(self) -> None:
         """Follow up on unanswered requests, because frames are lost when a connection ends."""
         env = self._env
+        if self.sent and self.leader and env.now_ms > self._inquire_ms and self.origin < RESET:
+            self._inquire_ms = env.now_ms + self._inquiry_ms()
+            if self.leader != env.me and env.peers.all[self.leader].is_remote:  # a request may hang its datastore too
+                env.send(self.leader, self._shard, Inquiry(self.term, self.origin, 0))
         if not self.sent or env.now_ms <= self._resend_ms:
             return
         if self.leader and env.peers.is_current(self.leader):
@@ -169,3 +174,5 @@ class Stream:
         self._patience_ms, self._is_inquiring = self._first_patience_ms, False
         is_asked = self.leader and self._env.peers.is_current(self.leader)
         self._resend_ms = self._env.now_ms + (self._inquiry_ms() if is_asked else self._patience_ms)
+        if not is_asked:
+            self._inquire_ms = self._env.now_ms + self._inquiry_ms()

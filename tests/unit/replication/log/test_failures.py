@@ -409,3 +409,15 @@ def test_a_leader_stays_while_it_reads_its_log_for_a_merge_slowly(world, monkeyp
     world.run(3)
     settle(world)
     assert (stored(minority, "n"), world.counts["log_elections"]) == (b"31", elections)
+
+
+def test_a_request_from_another_datacenter_hangs_only_one_datastore():
+    world = simulator.World(1, 3, remote=[(1, 1)], delay_ms=10)
+    world.start()
+    assert world.run(10, world.is_settled)
+    *replicas, remote = world.machines.values()
+    remote.stop_store()
+    world.run(1)
+    ask(remote, "SUNIONSTORE", "{poison1}", "{poison1}x", level="DC_QUORUM")
+    world.run(10)
+    assert sum(len(one.poisons) for one in replicas) == 1
