@@ -56,6 +56,8 @@ cdef enum:
     SET_REPLY = 4               # as SET answers, by its options
     SCRIPT_REPLY = 5            # even an error
     SOME = 6                    # :n, above 0
+    SETS_BITS = 7               # any, unless BITFIELD has only read
+    SETS_RANGE = 8              # any, unless the value of SETRANGE is empty
 
     # Rule.form: what the effect looks like
     NO_EFFECT = 0
@@ -89,7 +91,7 @@ def _rule(form, happened=PRESENT, name=None, extra=None, step=1, names_key=False
 
 
 _ALWAYS = (
-    "append bitfield setbit setrange incr incrby incrbyfloat decr decrby hmset hset hincrby hincrbyfloat hexpire"
+    "append setbit incr incrby incrbyfloat decr decrby hmset hset hincrby hincrbyfloat hexpire"
     " hexpireat hpexpire hpexpireat hpersist lpush rpush lset ltrim zadd zincrby geoadd xgroup|create xgroup|setid"
     " xgroup|createconsumer xgroup|delconsumer xsetid json.arrappend json.arrinsert json.arrtrim json.clear json.del"
     " json.forget json.merge json.mset json.numincrby json.set json.strappend del unlink mset setex psetex pfadd")
@@ -101,6 +103,8 @@ _APART = {"exists"}         # a read, which resyncs a key
 _RULES = {
     **{name: _rule(FORM_SAME, ANY_REPLY) for name in _ALWAYS.split()},
     **{name: _rule(FORM_SAME, SOME) for name in _IF_SOME.split()},
+    "bitfield": _rule(FORM_SAME, SETS_BITS),
+    "setrange": _rule(FORM_SAME, SETS_RANGE),
     "set": _rule(FORM_NAMED, SET_REPLY, b"SET"),
     "getset": _rule(FORM_NAMED, ANY_REPLY, b"SET"),
     "setnx": _rule(FORM_NAMED, ONE, b"SET"),
@@ -279,6 +283,10 @@ cdef bint has_happened(const Rule* rule, const char* p, const RequestScan* s,
         return is_line(reply, n, b"+OK", 3)
     if rule.happened == PRESENT:
         return count_leaves(reply, n) > 0
+    if rule.happened == SETS_BITS:
+        return has_word(p, s, 2, b"set") or has_word(p, s, 2, b"incrby")
+    if rule.happened == SETS_RANGE:
+        return nth_arg(p, s, 3, &leaf) and leaf.len > 0
     if rule.happened == SET_REPLY:
         next_leaf(reply, n, &pos, &leaf, &is_null)
         return was_set(p, s, reply, n, is_null)

@@ -36,6 +36,23 @@ def test_a_database_has_one_token_whatever_the_hash_and_the_tags():
         assert {hash_key(name, key) for name in HASH_NAMES for key in keys} == {token_model.of_database(database)}
 
 
+@pytest.mark.parametrize(
+    ("words", "reply", "is_write"),
+    [
+        (("BITFIELD", "set", "GET", "u8", "0"), [1], False),
+        (("BITFIELD", "k", "SET", "u8", "0", "1"), [0], True),
+        (("BITFIELD", "k", "GET", "u8", "0", "IncrBy", "u8", "0", "1"), [0, 1], True),
+        (("SETRANGE", "k", "0", ""), 3, False),
+        (("SETRANGE", "", "0", "x"), 3, True),
+    ],
+)
+def test_a_write_command_that_only_reads_has_no_effect(words, reply, is_write):
+    """In a merge it would count as the key's latest write, and would undo the other side's."""
+    done = Done(b"", 0)
+    done.note([word.encode() for word in words], encode_reply(reply, 2), 5000)
+    assert done.writes == [request(*words)] * is_write
+
+
 def test_replicas_get_what_was_decided_and_nothing_of_what_failed():
     done = Done(b"", 1)
     for line, reply in [("GET a", b"x"), ("SPOP s", b"m"), ("SETNX a 1", 0), ("BLPOP a l 0", [b"l", b"x"])]:
