@@ -465,12 +465,10 @@ class CatchUp:
         assert shipper.status is not None
         origin = shipper.status.origin
         origins = {**values.moves, origin: 0, slot(Slot.PAGE, origin): values.clock}
-        origins |= {slot(Slot.COPIED, one): last for one, last in values.seen.items() if last > mine.get(one, 0)}
+        origins |= positions.copying(values.seen, mine)
         origins[slot(Slot.PAGE, origin, 1)] = values.seen[origin]
         if not own.logged and mode is not Mode.ADDS:
             origins |= self.floors.stored(shipper)
-        if is_first:
-            origins[slot(Slot.COPIED)] = self._copy.log.last + 1
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}

@@ -44,7 +44,8 @@ class Slot(IntEnum):
     PAGE = 7  # of an origin: the clock of its last page of a catch-up; of an origin and 1: that page's number
     LEFT = 8  # of an origin: the last of those two clocks, when the shard noticed that the origin had gone
     NOTICE = 9  # the number of the entry of the last such occasion; of an origin: the last one that was heeded
-    COPIED = 10  # of an origin: values may have its writes up to here; without one, the entry of the first such value
+    COPIED = 10  # of an origin: values may have its writes up to here; with 1, the entry of the first such value;
+    # without an origin, not 0 after any catch-up
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base;
     # of an origin and 1: the same for its writes; of an origin: the keys have stayed, and may have its writes to here

@@ -255,7 +255,17 @@ class Positions:
         if number <= origins.get(slot(Slot.HELD, origin), 0):
             return True
         is_contained = number <= origins.get(slot(Slot.COPIED, origin), 0)
-        return is_contained and self._copy.log.indexed_after >= origins[slot(Slot.COPIED)]
+        return is_contained and self._copy.log.indexed_after >= origins.get(slot(Slot.COPIED, origin, 1), 0)
+
+    def copying(self, seen: Seen, mine: Seen) -> dict[int, int]:
+        """Return the origins for the next entry, whose values have that vector. The entry of an origin's first such
+        value counts until the position has passed all of them, also during later catch-ups."""
+        origins, found = self._copy.origins, {slot(Slot.COPIED): 1}
+        for origin in (one for one, last in seen.items() if last > mine.get(one, 0)):
+            found[slot(Slot.COPIED, origin)] = seen[origin]
+            if origins.get(slot(Slot.COPIED, origin), 0) <= origins.get(origin, 0):
+                found[slot(Slot.COPIED, origin, 1)] = self._copy.log.last + 1
+        return found
 
     def marks_of(self, keys: Iterable[bytes]) -> dict[bytes, Marks]:
         return {key: self.resolved(row.marks) for key, row in self._copy.log.changes.get(keys).items() if row.marks}
