@@ -168,6 +168,7 @@ class LocalSteps:
         disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]
         next_logs.mark_missed(disks)
         has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
+        was_paused &= next_logs.last_clock(self._replicas) <= after.switched_us  # it may have learned of that late
         has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in self._replicas)
         return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
 

@@ -359,7 +359,7 @@ class Mover:
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if after.generation != before.generation:
             with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
-                if self.steps.note_missed_switch(after, me, was_paused=before.is_paused):
+                if self.steps.note_missed_switch(after, me, was_paused=before.is_paused and not stored.abstains):
                     kept = replace(kept, old_writes=OldWritesStep.COLLECT)
         if not self.store.save(kept):
             return

@@ -74,7 +74,7 @@ class MovingDisaster(Disaster):
         self._rate, self._states = rng.choice(RATES), sorted(rng.choices(range(len(STATES)), k=3))
         self.events = [f"{shape} {remote} {name} rate={self._rate} {self.level} {log_bytes=}"]
         self.problems, self.declared, self.last_steps = [], [], []
-        self._unmapped, self._restored, self._stops = set(), set(), Counter()
+        self._unmapped, self._replaced, self._restored, self._stops = set(), set(), set(), Counter()
         self._had_no_supplier = False
         self.has_struck = False  # whether a round of faults has begun during the change
         self.copies = {machine: [] for machine in self.world.machines.values()}
@@ -101,7 +101,9 @@ class MovingDisaster(Disaster):
             change = lambda *_: machine.restore(disks)  # noqa: E731
         if change in (DAMAGES["new_disk"], DAMAGES["new_data_dir"]):
             change(self, machine)
-            stored = Stored() if machine.disks is not disks else stored
+            if machine.disks is not disks:
+                stored = Stored()
+                self._replaced.add(machine)
         if others or machine.stored.map != world.map:
             machine.stored = stored
         if machine.stored.map is None:
@@ -182,8 +184,8 @@ class MovingDisaster(Disaster):
 
     def _refounded(self):
         for shard in self._current_shards():
-            machines = self.world.replicas_of(shard)
-            replicas = [one.node and one.node.replicas.get(shard.name) for one in machines if one in self._unmapped]
+            machines, anew = self.world.replicas_of(shard), self._unmapped | self._replaced
+            replicas = [one.node and one.node.replicas.get(shard.name) for one in machines if one in anew]
             if len(replicas) == len(machines) and all(replicas) and any("cluster" in one.trouble for one in replicas):
                 yield shard, machines
 
