@@ -220,6 +220,8 @@ class Status(NamedTuple):
     """With dirty keys: nothing shows that a value is wrong up to here."""
     may_miss_prior_keys: bool = False
     """It has prior keys, which may be far fewer than the leader's. Fan-out keeps them nearly equal, so it is exempt."""
+    named_from: int = 0
+    """It can name the keys of all writes from this entry on. 0 unless the leader misses some for another datacenter."""
 
     @property
     def soundness(self) -> tuple[Position, Position]:

@@ -229,7 +229,8 @@ def preference(shard: Shard, member: str, status: Status) -> tuple[object, ...]:
     holds = status.contents <= Contents.AHEAD, status.position > START
     is_clean = not (status.is_dirty or status.has_prior_keys)
     fitness = -max(status.handicap, Handicap.LITTLE_ROOM), not status.may_have_evicted, -status.handicap
-    return holds, status.unmerged, fitness, is_clean, status.position, -shard.members.index(member)
+    order = -status.named_from, -shard.members.index(member)
+    return holds, status.unmerged, fitness, is_clean, status.position, order
 
 
 def isolated_leader(shard: Shard, statuses: Mapping[str, Status], *, is_cache: bool) -> str:

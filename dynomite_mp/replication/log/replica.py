@@ -37,6 +37,7 @@ from dynomite_mp.protocol.log.messages import (
     known,
 )
 from dynomite_mp.replication.copy import Copier, Goal, Source
+from dynomite_mp.replication.datacenters.backlog import first_unnamed
 from dynomite_mp.replication.log import expired_keys
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis, diagnose
 from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values, set_aside_spoiled
@@ -121,6 +122,7 @@ class Replica(Jobs):
         self._clock_error_us = 0
         self._noted_jumps = 0  # of the clock
         self._has_foreign_log = self._has_opened = self._leads_while_ahead = False
+        self._compares_backlogs = False  # as the last leader has; see backlog.py
         self._touched: set[bytes] = set()  # see messages.Touch
 
     def _assert_invariants(self) -> None:
@@ -154,6 +156,7 @@ class Replica(Jobs):
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
             likely=copy.likely, may_miss_prior_keys=ballot.has_prior_keys and self._needs_founder,
+            named_from=copy.log.indexed_after + 1 if self._compares_backlogs else 0,
         )  # fmt: skip
         if self._is_open and not self._leader:
             whole = copy.log.detached or copy.log
@@ -731,6 +734,7 @@ class Replica(Jobs):
         role = self.role
         self._set_leader(leader)
         self._campaign, self._yields_ms, self._election.epochs = None, 0.0, 0
+        self._compares_backlogs = bool(status.named_from)
         if not self._is_open or self.is_resting:
             self._set_role(None)
         elif not (isinstance(role, Follower) and role.leader == leader):
@@ -769,7 +773,7 @@ class Replica(Jobs):
         if suppliers and suppliers.may_lose and not role.awaits_successor:
             self.copy.promise(has_lost_writes=True)
         if self._can_lead:
-            fitter = self._fitter(statuses) if role.is_elected else []
+            fitter = self._fitter(statuses) + self._with_backlog(role, statuses) if role.is_elected else []
             role.is_leaving = False
             return not (any(one in role.in_sync for one in fitter) and role.is_idle and self._job is None)
         if self._job is not None and not self.is_leaving and not _can_be_replaced(role, statuses):
@@ -798,6 +802,17 @@ class Replica(Jobs):
         if self.copy.misses_evicted_keys and self.has_no_whole_copy:  # only a follower can reload its keys
             return [one for one in fit if not statuses[one].handicap]
         return [one for one in fit if statuses[one].may_have_evicted is False]
+
+    def _with_backlog(self, role: Leader, statuses: dict[str, Status]) -> list[str]:
+        """Return the replicas that could lead, and that know the keys for which another datacenter waits."""
+        first = first_unnamed(role.exchange, self.copy.log)
+        self._compares_backlogs = bool(first)
+        if not first or not all(one.named_from for one in statuses.values() if one.leader and one.can_lead):
+            return []  # the election must be able to compare them
+        fit = {one: status for one, status in statuses.items() if _is_fit(status, self._handicap)}
+        caught_up = {one: status._replace(position=self.copy.position) for one, status in fit.items()}
+        winner = max(caught_up, key=lambda one: self._rank(one, caught_up), default="")
+        return [winner] if winner and 0 < fit[winner].named_from <= first else []
 
     def _undecided(self, statuses: dict[str, Status]) -> list[str]:
         """Return the other replicas that cannot lead now, and may have keys that have expired early here."""

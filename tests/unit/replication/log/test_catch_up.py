@@ -11,9 +11,7 @@ from dynomite_mp.protocol.log.framing import compressed
 from dynomite_mp.protocol.log.messages import REMOTE, Decide
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import supplier
-from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
-from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
@@ -462,27 +460,3 @@ def test_two_entries_do_not_wait_for_each_other_because_of_one_that_is_never_sen
         request = merged[origin] + step, REMOTE, 0, merged[origin], ([], {}, (), seen, None, {}), 0, 0
         exchange.hold(Asked("", origin, Request(*request)))
     assert [asked.origin for asked in exchange.release()] == [second]
-
-
-def test_a_later_catch_up_does_not_hide_that_a_fill_has_lost_its_marks():
-    world = started(0, 1, remote=[(1, 1), (1, 1)], delay_ms=10)
-    source, writer, new = world.machines.values()
-    write(source, *(f"SET k{number} v" for number in range(20)))
-    settled(world)
-    world.delay_us = 80_000
-    FAULTS["new_machine"](world, new)()
-    assert world.run(3, lambda: leader(new) and leader(new).exchange.catch_up.fills)
-    world.run(0.07)
-    world.stall([writer.member], [new.member], 1.5)
-    for number in range(100):
-        world.at(number * 2000, send, writer, (b"INCR", b"counter"), "DC_QUORUM", lambda *_: None)
-    exchange, (replica,) = leader(new).exchange, new.node.replicas.values()
-    assert exchange.catch_up.source == "dc1" and world.run(1, lambda: not exchange.is_filling)
-    replica.copy.log.trim(replica.copy.log.last + 1, 0, 1)
-    replica.copy.log.changes.reset(replica.copy.log.last)  # as at an overflow
-    exchange.history.reset()
-    logged = {leader(one).exchange.origin: UNLIMITED for one in (source, writer)}
-    exchange.catch_up._start(Mode.MERGES, exchange.shippers[:1], logged)  # as after a notice
-    world.run(2)
-    settled(world)
-    assert stored(new, "counter") == b"100"

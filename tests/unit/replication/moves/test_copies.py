@@ -106,7 +106,7 @@ def test_a_future_owner_of_the_last_release_gets_each_answer_as_one_frame(monkey
     finish(world, KEYS + 1)
 
 
-SLOW_SEEDS = (842, 1033, 1067, 1582, 1653, 1681, 1744, 3603, 3606)
+SLOW_SEEDS = (842, 1033, 1067, 1582, 1653, 1681, 1744, 3603, 3606, 3822)
 SLOW = [pytest.param(seed, marks=pytest.mark.slow) for seed in SLOW_SEEDS]
 
 

@@ -1,0 +1,50 @@
+"""A leader has lost its table of changed keys while another datacenter's writes are due, in the simulator."""
+
+from dynomite_mp.replication.datacenters.copied_values import Mode
+from dynomite_mp.replication.log.entry_log import UNLIMITED
+from tests.sim.log.datacenters import settled
+from tests.sim.log.runs import FAULTS, send, started
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader, overflow, write
+
+
+def test_a_later_catch_up_does_not_hide_that_a_fill_has_lost_its_marks():
+    world = started(0, 1, remote=[(1, 1), (1, 1)], delay_ms=10)
+    source, writer, new = world.machines.values()
+    write(source, *(f"SET k{number} v" for number in range(20)))
+    settled(world)
+    world.delay_us = 80_000
+    FAULTS["new_machine"](world, new)()
+    assert world.run(3, lambda: leader(new) and leader(new).exchange.catch_up.fills)
+    world.run(0.07)
+    world.stall([writer.member], [new.member], 1.5)
+    for number in range(100):
+        world.at(number * 2000, send, writer, (b"INCR", b"counter"), "DC_QUORUM", lambda *_: None)
+    exchange, (replica,) = leader(new).exchange, new.node.replicas.values()
+    assert exchange.catch_up.source == "dc1" and world.run(1, lambda: not exchange.is_filling)
+    replica.copy.log.trim(replica.copy.log.last + 1, 0, 1)
+    replica.copy.log.changes.reset(replica.copy.log.last)  # as at an overflow
+    exchange.history.reset()
+    logged = {leader(one).exchange.origin: UNLIMITED for one in (source, writer)}
+    exchange.catch_up._start(Mode.MERGES, exchange.shippers[:1], logged)  # as after a notice
+    world.run(2)
+    settled(world)
+    assert stored(new, "counter") == b"100"
+
+
+def test_a_leader_without_the_backlog_hands_over_to_a_replica_that_has_it():
+    world = started(0, 3, 1, SHORT_LOG, remote=[(3, 1)], delay_ms=10)
+    firsts = [world.machines[shard.members[0]] for shard in world.shards]
+    heal = isolate(firsts[0])
+    for shard, machine in zip(world.shards, firsts, strict=True):
+        write(machine, f"INCR {machine.datacenter}")
+        overflow(machine)
+        FAULTS["new_machine"](world, machine)()
+        world.run(2)
+        world.at(1e6, FAULTS["kill"](world, world.leader_of(shard)))
+        world.run(2)
+        assert world.leader_of(shard) is machine
+    heal()
+    world.run(7)
+    settled(world)
+    assert [stored(machine, key) for machine in firsts for key in ("dc1", "dc2")] == [b"1"] * 4
