@@ -119,7 +119,7 @@ class LocalSteps:
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
         # It may have reported that it is prepared before it was restarted.
         self._is_frozen = store.stored.map is not None and store.stored.map.is_paused
-        if (own := store.stored.map) and not self.is_active:
+        if (own := store.stored.map) and (store.stored.held or not self.is_active):  # a new disk holds no ranges
             former = self.former_shards(own, store.stored.id)
             next_logs.note_restored_map(host.disk, former, own.layout.shards_at(store.stored.id))
 

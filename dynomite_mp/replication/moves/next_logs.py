@@ -187,7 +187,7 @@ def note_restored_map(disk_of: Callable[[str], Disk], former: Iterable[str], sha
     had an entry shows nothing about the keys, which may be those of another application."""
     try:
         if any(unsealed(disk_of(name).load("terms")) for name in former):
-            mark_missed(disk_of(shard.name) for shard in shards)
+            mark_missed(disk for shard in shards if (disk := disk_of(shard.name)).load("terms") is None)
     except OSError as failure:
         log.error("the files of the restored map's shards cannot be written: %s; fix that and restart", failure)
 

@@ -1,6 +1,7 @@
 """Datacenters that are restored from a copy that has no position in the present logs, in the simulator."""
 
 from copy import deepcopy
+from dataclasses import replace
 
 import pytest
 
@@ -9,6 +10,7 @@ from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters.catch_up import FILL
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.ranges import EVERYTHING
 from tests.sim.log.disk import MemoryDisk
 from tests.sim.log.moves import MovingWorld, described
 from tests.sim.log.runs import ask, partition
@@ -372,12 +374,13 @@ def test_an_empty_datacenter_waits_for_a_source_that_is_missing_a_node(remote, i
     assert settle(world) == expected(key=b"v")
 
 
-def test_the_keys_of_an_old_machine_with_a_restored_map_are_not_foreign():
+@pytest.mark.parametrize("state", [{}, {"held": EVERYTHING, "has_leftovers": True}], ids=["stable", "cleaning"])
+def test_the_keys_of_an_old_machine_with_a_restored_map_are_not_foreign(state):
     world, copies = changed(racks=3)
     *_, machine = copies
     machine.kill()
     machine.stop_store()
-    start([machine], {machine: (*copies[machine][:2], machine.stored)}, with_position=True)
+    start([machine], {machine: (*copies[machine][:2], replace(machine.stored, **state))}, with_position=True)
     assert settle(world) == expected(changed=b"new")
 
 
