@@ -217,7 +217,7 @@ class Status(NamedTuple):
     can_fetch: bool = False
     """It has no leader, and could apply the entries of another replica's log."""
     likely: Position = START
-    """With dirty keys: nothing shows that a value is wrong up to here."""
+    """With dirty keys: nothing shows that a value is wrong up to here. Without a position: the last one of its keys."""
     may_miss_prior_keys: bool = False
     """It has prior keys, which may be far fewer than the leader's. Fan-out keeps them nearly equal, so it is exempt."""
     named_from: int = 0

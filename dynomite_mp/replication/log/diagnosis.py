@@ -60,7 +60,8 @@ def diagnose(shard: Shard, statuses: Mapping[str, Status], decision: Decision) -
     rivals = newer(statuses[whole[0]], statuses) if whole else [one for one in statuses if statuses[one].is_open]
     if not rivals:
         return None
-    choices = [Choice(_given_up(statuses[one]) + _set_aside_by(one, statuses), leader=one) for one in (*whole, *rivals)]
+    ranked = sorted((*whole, *rivals), key=lambda one: statuses[one].soundness, reverse=True)
+    choices = [Choice(_given_up(statuses[one]) + _set_aside_by(one, statuses), leader=one) for one in ranked]
     reason = "no replica has a whole copy that is at least as new as the others' keys"
     if any(statuses[one].remains == Remains.ELSEWHERE for one in rivals):
         reason = "`servers` has changed, and the new datastores lack the shard's writes; correct it if it is wrong"
@@ -93,6 +94,8 @@ def _given_up(status: Status) -> str:
         return "the keys in the former datastores; only those in this node's new datastore stay"
     if status.remains == Remains.PART:
         return "the keys that its unfinished sync has not copied; they stay missing or stale"
+    if status.remains and status.likely > START:
+        return f"the writes behind its entry {status.likely[SEQ]}"
     if status.remains:
         return "the writes that its keys, which are of unknown age, do not have"
     empty = "all keys but those that it has written without a majority" if status.unmerged else "all keys; it is empty"

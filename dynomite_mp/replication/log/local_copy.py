@@ -170,7 +170,7 @@ class LocalCopy:
     def likely(self) -> Position:
         """See Status."""
         if not (self.dirty and self.has_position):
-            return START
+            return self.ahead if self.remains is Remains.KEYS else START
         trusted = () if self.contents is Contents.MIXED else self.unconfirmed
         wrong = next((since for key, since in self.dirty.items() if key not in trusted), UNLIMITED)
         ahead = START if self.contents is Contents.EXACT else self.ahead
@@ -193,7 +193,7 @@ class LocalCopy:
         if self.remains is Remains.PART:
             return max(self.ballot.floor, self.log.position_at(self.log.first - 1))
         if not self.has_position:
-            return self.ballot.floor if self.remains else START
+            return self.likely if self.likely > START else self.ballot.floor if self.remains else START
         is_ahead = self.contents is Contents.AHEAD or role_of(self.log.term) is Role.ISOLATED_LEADER
         return max(self.log.position_at(self.log.last) if self.dirty else START, self.ahead if is_ahead else START)
 
@@ -212,10 +212,10 @@ class LocalCopy:
         self.mark_dirty(keys, seq)
         self.unconfirmed.update(() if self._cache else unconfirmed)
 
-    def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST) -> None:
-        """Discard the replica's position. It still votes by what it has acknowledged."""
+    def mark_lost(self, remains: Remains, contents: Contents = Contents.LOST, reached: Position = START) -> None:
+        """Discard the replica's position. It still votes by what it has acknowledged. `reached`: see Record.ahead."""
         self.raise_floor()
-        self.contents, self._remains, self.dirty, self.ahead = contents, remains, {}, START
+        self.contents, self._remains, self.dirty, self.ahead = contents, remains, {}, reached
         self.missing = MissingValues()
 
     def raise_floor(self) -> None:
@@ -245,7 +245,8 @@ class LocalCopy:
         self, term: int, seq: int, journal: Sequence[bytes], contents: Contents, dirty: Dirty, origins: dict[int, int],
         overwrites: Sequence[Overwritten] = (),
     ) -> bytes:  # fmt: skip
-        ahead = self.ahead if role_of(term) is LEADER else max(self.ahead, self.log.position_at(seq))
+        is_final = role_of(term) is LEADER or contents >= LOST  # the log says nothing about keys without a position
+        ahead = self.ahead if is_final else max(self.ahead, self.log.position_at(seq))
         base = -1 if self.ballot.has_prior_keys else self.ballot.base
         journal = [*journal, *self.carried] if self.carried else journal
         if dirty and self.unconfirmed:
@@ -322,7 +323,8 @@ class LocalCopy:
             elif self.has_position:
                 yield from resume(self, record, is_interrupted=isinstance(stored, InterruptedRecord))
             else:
-                self.mark_lost(self._remains if (yield from self.has_keys()) else Remains.NOTHING, self.contents)
+                remains = self._remains if (yield from self.has_keys()) else Remains.NOTHING
+                self.mark_lost(remains, self.contents, self.ahead)
         is_ahead = ORIGINS in self.dirty or ALL_KEYS in self.dirty or self.remains is Remains.KEYS
         self.unlogged = last_of_each_key(record.overwrites) if record is not None and is_ahead else []
         self.commit, self._has_read_record = min(self.commit, self.log.last), True

@@ -11,6 +11,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from dynomite_mp.datastore.interface import ALL_KEYS, Job
+from dynomite_mp.protocol.log.entries import START, Position
 from dynomite_mp.protocol.log.messages import Contents, Remains, Role, is_later_epoch, role_of
 from dynomite_mp.replication.log.checked_records import UNCHECKED, confirms, split_journal
 from dynomite_mp.replication.log.entry_log import may_write_any_key
@@ -58,7 +59,7 @@ def _meet_log(copy: "LocalCopy", record: Record, *, needs_previous: bool) -> Non
         copy.ahead = (record.term, record.seq) if role_of(record.term) is Role.LEADER else copy.ahead
         copy.mark_dirty([ORIGINS, *(record.journal if is_next and not is_cut else [ALL_KEYS])], last + 1)
     elif ballot.unmerged_from:
-        copy.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
+        _keep_log(copy, (record.term, record.seq) if role_of(record.term) is Role.LEADER else START)
     else:  # the datastore's position is verified by its keys, so the log goes on from there
         terms = {record.term: record.seq}
         if needs_previous and record.previous_term and record.previous < record.seq:
@@ -87,6 +88,12 @@ def _replay(copy: "LocalCopy", seq: int) -> Job[None]:
         seq = page[-1].seq
         yield from copy.datastore.save(copy.record(page[-1].term, seq, (), copy.origins))
     if seq < copy.log.last and copy.ballot.unmerged_from:
-        copy.mark_lost(Remains.KEYS)  # the log stays, because it has entries that no other replica has
+        _keep_log(copy, copy.log.position_at(seq))
     elif seq < copy.log.last:
         copy.log.detach(seq)
+
+
+def _keep_log(copy: "LocalCopy", reached: Position) -> None:
+    """Give up the position instead of the log, which has entries that no other replica has. An unclean election still
+    ranks the keys by what they have reached, because the log may be far ahead of them."""
+    copy.mark_lost(Remains.KEYS, reached=max(reached, copy.ahead))

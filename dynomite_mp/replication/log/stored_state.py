@@ -44,7 +44,8 @@ class Record(NamedTuple):
     remains: int = Remains.PART
     ahead: Position = START
     """A position that the keys have reached and the log may not show: that behind a transaction that the log is
-    missing, or with an isolated leader's term, that before its entries."""
+    missing, or with an isolated leader's term, that before its entries. Of keys that have lost their position: the
+    last one that they had, or START if that is unknown."""
     clock_ms: int = 0
     """The highest reading of the machine's clock since it was last set back."""
     expired_ms: int = 0

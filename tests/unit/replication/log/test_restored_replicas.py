@@ -86,3 +86,29 @@ def test_a_copied_value_does_not_replace_the_result_of_its_own_merge():
     heal()
     settle(world)
     assert stored(leader, "n") == b"11" and differences(world) == []
+
+
+@pytest.mark.parametrize("is_rival_whole", [False, True])
+def test_an_old_datastore_ranks_by_its_own_position_although_its_log_has_unmerged_writes(is_rival_whole):
+    """No log reaches back to the snapshots. The replica with the longest log has the older one."""
+    world = started(limits=SHORT_LOG)
+    older, newer, third = machines = leader_first(world)
+    snapshots = {older: older.store.snapshot(), third: third.store.snapshot()}
+    ask(older, "SET", "k", "v", **QUORUM)
+    settle(world)
+    snapshots[newer] = newer.store.snapshot()
+    for machine in newer, third:
+        for _ in range(80):
+            ask(older, "INCR", "filler", **QUORUM)
+        isolate(world, machine)
+    for machine in (older, third) if is_rival_whole else machines:
+        assert ask(machine, "INCR", f"alone at {machine.member}") == 1
+    for machine in machines:
+        machine.kill()
+        machine.store.keys = snapshots[machine]
+    world.cut.clear()
+    world.run(0.1)
+    world.start()
+    settle(world)
+    assert stored(older, "k") == b"v" and differences(world) == []
+    assert replica_of(newer).copy.ballot.has_lost_writes
