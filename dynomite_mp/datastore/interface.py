@@ -460,6 +460,9 @@ class Commands(Protocol):
     def may_hang(self, command: bytes) -> bool:
         """Whether it can keep a datastore busy for long, as a script can."""
 
+    def depends_on_data(self, command: bytes) -> bool:
+        """Whether two datastores may choose different writes for it, as for a pop, a condition or a script."""
+
     @property
     def in_order(self) -> Callable[[bytes, bool], bytes] | None:
         """Turns a read into a write that changes nothing, so that it keeps its place among a client's writes.

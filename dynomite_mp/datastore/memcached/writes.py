@@ -222,6 +222,10 @@ class MemcacheCommands:
     def may_hang(self, command: bytes) -> bool:
         return False
 
+    def depends_on_data(self, command: bytes) -> bool:
+        """A merge may drop an item's write anyway, so an error would not make the result exact."""
+        return False
+
     in_order = None
 
     def joining(self, commands: Strings, start: int) -> int:

@@ -35,7 +35,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.slices import Strings, Writes
 from dynomite_mp.protocol.protocol import max_value_bytes
 from dynomite_mp.protocol.redis import blocking, fragment, group_claims, increx
-from dynomite_mp.protocol.redis.categories import may_hang
+from dynomite_mp.protocol.redis.categories import depends_on_data, may_hang
 from dynomite_mp.protocol.redis.commands import COMMANDS, Command, command_of
 from dynomite_mp.protocol.redis.databases import named, unaddressed
 from dynomite_mp.protocol.redis.effects import effect
@@ -371,6 +371,9 @@ class RedisCommands:
 
     def may_hang(self, command: bytes) -> bool:
         return may_hang(command)
+
+    def depends_on_data(self, command: bytes) -> bool:
+        return depends_on_data(command)
 
     def writes_stream(self, command: bytes) -> bool:
         return STREAM_COMMAND.match(command) is not None

@@ -8,9 +8,10 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Final
 
-from dynomite_mp.protocol.redis.commands import COMMANDS
+from dynomite_mp.protocol.redis.commands import COMMANDS, command_of
 from dynomite_mp.protocol.redis.databases import unaddressed
 from dynomite_mp.protocol.redis.transaction_commands import words_in
+from dynomite_mp.protocol.redis.transactions import READ
 
 LISTED: Final = """
 @admin acl|deluser acl|dryrun acl|getuser acl|list acl|load acl|log acl|save acl|setuser acl|users bgrewriteaof bgsave
@@ -101,3 +102,13 @@ def may_hang(command: bytes) -> bool:
         return any(not one.startswith(b"*") or may_hang(one) for one in words[int(words[0]) + 3 :])
     text = name.decode(errors="replace").lower()
     return text not in QUICK and text not in categories()["fast"]
+
+
+def depends_on_data(command: bytes) -> bool:
+    """Whether a request between nodes has the class `lead`, so that the data decides what it writes."""
+    words = words_in(unaddressed(command)[1])
+    if words[0].upper() == b"DYNO:UNIT":
+        return words[int(words[1]) + 2] != READ
+    if (row := command_of(words)) is None or (rule := row.leader_if) is None:
+        return row is None or row.conflict == "lead"
+    return any(word.lower().decode("latin-1") in rule.words for word in words[rule.first :]) != rule.is_unless

@@ -20,6 +20,7 @@ cdef class Coordinator:
     cdef Pending _open
     cdef public object shard, forwarding, last_written, in_sync, given_up
     cdef object _host, _after, _statuses, _commands, _status, _since, _term, _leaderless_ms, _unmerged_at
+    cdef object _last_leader
     cdef bint _is_remote, _is_sole_elsewhere, _is_filling
 
     cpdef bint can_send(self) except -1

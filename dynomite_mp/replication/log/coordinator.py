@@ -8,6 +8,8 @@ Invariants:
 - this node reads directly only from replicas that have every write that it has been answered;
 - a request that may have hung or crashed one leader's datastore is not sent to another leader;
 - a write is sent again only to a leader that knows whether its datastore has executed it;
+- a write whose effect depends on the data does not run on both sides of a partition. The merge keeps only one effect,
+  and the client may have got the reply of the other;
 - an isolated leader without a position gets no request while another datacenter may have the keys. It would ignore
   those keys, and its writes would keep a full sync from replacing its own;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
@@ -82,7 +84,7 @@ class Coordinator:
         self._open: Pending | None = None  # the last request of this turn, if others can join it
         self._status: Status | None = None  # of the leader
         self._since = 0
-        self._term = 0  # of the last leader
+        self._last_leader, self._term = "", 0
         self._leaderless_ms: float | None = env.now_ms
         self._unmerged_at = ""  # the replica that has answered this node without a majority
         self.in_sync: Sequence[str] = ()
@@ -314,15 +316,27 @@ class Coordinator:
         if status.may_repeat and status.term != self._term:
             for pending in [one for one in stream.sent.values() if one.kind == WRITE]:
                 self._give_up(pending)
+        if status.role is Role.ISOLATED_LEADER and self._last_leader not in (*statuses, ""):
+            self._give_up_dependent()
         if status.term != self._term or status.log_id != log_id:
             self.outbox.note_leader(status)
-        self._term = status.term
+        self._last_leader, self._term = leader, status.term
         if (leader, status.term) != (stream.leader, stream.term):
             stream.set_leader(leader, status.term)
             self.outbox.compare_clocks()
         self._set_in_sync(status.in_sync)
         if status.role is Role.ISOLATED_LEADER:  # it must not execute these
             for pending in [one for one in stream.sent.values() if one.level != AT_ANY]:
+                self._give_up(pending)
+
+    def _give_up_dependent(self) -> None:
+        """Give up the writes that the unreachable last leader may have executed on other data. If it has ended, and
+        could commit nothing without the other replicas, then those have all its data."""
+        if self.shard.majority == len(self.shard.members) and self._env.peers.all[self._last_leader].has_ended:
+            return
+        for pending in [one for one in self._stream.sent.values() if one.kind == WRITE]:
+            commands = [pending.payload] if isinstance(pending.payload, bytes) else pending.payload
+            if any(map(self._commands.depends_on_data, commands)):
                 self._give_up(pending)
 
     def _set_in_sync(self, members: Sequence[str]) -> None:

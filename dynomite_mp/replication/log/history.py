@@ -97,7 +97,7 @@ class Merge(DroppedWrites):
         self._flushed_us = 0  # of a cache: the time of this side's last flush, which deletes earlier writes of both
         self._last_flush_us = 0  # of either side
         self._unflushed: set[bytes] = set()  # the other side's values of these keys may be from before that flush
-        self.shared = SharedRequests()
+        self.shared = SharedRequests(copy.log)
         if copy.datastore.flush_rules and not self.is_complete:
             rows = copy.log.changes.get([ALL_KEYS]).values()
             self._flushed_us = max((one.timestamp for one in rows if one.seq > self._since), default=0)

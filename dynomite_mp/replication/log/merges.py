@@ -181,7 +181,9 @@ class Merges:
             yield from merge.check_deadlines(written, lifetimes, batch.started_us // 1000)
             yield from merge.look_for_expired(present)
             yield from merge.look_for_gone(written, batch.started_us // 1000)
-            unshared = [one for one in operations if not merge.shared.has(one)]
+            unshared, differing = merge.shared.unshared(operations)
+            if differing and self._keeps_losers:
+                set_aside(differing, self._env, are_conflicts=True)
             new, unordered = self._ordered(merge, unshared, present, lifetimes)
             later = (one.request for one in waiting if one.origin == origin and one.request.number > number)
             merge.begin_request(new, (one for following in later for one in following.payload[MERGE_OPERATIONS]))

@@ -46,8 +46,10 @@ def resume(copy: "LocalCopy", record: Record, *, is_interrupted: bool) -> Job[No
 
 def _meet_log(copy: "LocalCopy", record: Record, *, needs_previous: bool) -> None:
     """`needs_previous`: the replica's position will be the one before the record's transaction."""
-    last, term, ballot = copy.log.last, copy.log.term, copy.ballot
-    is_cut = copy.log.was_damaged and role_of(record.term) is Role.ISOLATED_LEADER
+    last, term, is_isolated = copy.log.last, copy.log.term, role_of(record.term) is Role.ISOLATED_LEADER
+    if is_isolated and record.seq > last and not (copy.ballot.unmerged_from or copy.ballot.remembers):
+        copy.promise(unmerged_from=last + 1)  # the ballot is lost or old, so only the record shows those writes
+    ballot, is_cut = copy.ballot, copy.log.was_damaged and is_isolated
     # The process has ended between the transaction and the log. A cut entry may have been answered, however.
     is_next = record.previous == last < record.seq and record.previous_term in (None, term)
     continues_log = record.term == term or is_later_epoch(record.term, term) or ballot.unmerged_from > last

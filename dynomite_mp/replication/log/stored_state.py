@@ -177,8 +177,8 @@ def load_ballot(shard: str, disk: "Disk", entries: "EntryLog", commit: int) -> B
         return Ballot()
     log.error("shard %s: the ballot file is damaged or missing; the other replicas replace it", shard)
     ballot = Ballot(epoch=entries.position_at(entries.last)[EPOCH], voted_for="?")
-    if entries.first <= commit + 1 <= entries.last:  # it may have answered those without a majority
-        origin = (1 << 40) + checksum_of(entries.read(entries.last, 0)[0])
+    if commit < entries.last and (newest := entries.read(entries.last, 0)):  # it may have answered those alone
+        origin = (1 << 40) + checksum_of(newest[0])
         return replace(ballot, unmerged_from=commit + 1, unmerged_origin=origin)
     return ballot
 

@@ -150,3 +150,28 @@ def test_foreign_keys_stay_after_damage_to_a_log_that_never_had_an_entry():
     machine.start()
     world.run(5)
     assert stored(machine, "foreign") == b"1" and "FLUSHALL" in replica_of(machine).trouble
+
+
+@pytest.mark.parametrize("gap", ["entries", "all files", "overflow"])
+def test_a_minority_that_has_lost_its_ballot_keeps_or_saves_what_it_has_answered_alone(gap):
+    world = started(limits=Limits(log_bytes=3000, recent_bytes=500) if gap == "overflow" else None)
+    a, _, c = leader_first(world)
+    ask(a, "SET", "before", 1, **QUORUM)
+    heal = partition(world, [c.member])
+    world.run(3)
+    assert ask(c, "INCR", "k") == 1
+    for _ in range(100 * (gap == "overflow")):
+        ask(c, "INCR", "filler")
+    world.run(2)
+    c.kill()
+    disk = c.disk(world.shards[0])
+    disk.files["ballot"] = b"damaged"
+    if gap == "entries":
+        disk.records("entries").reset(0)
+    elif gap == "all files":
+        c.disks = {}
+    heal()
+    c.start()
+    settle(world)
+    is_saved = any(name[0].startswith("set aside") and b"\r\nk\r\n" in name[1] for name in world.counts)
+    assert stored(a, "k") == b"1" if gap == "overflow" else is_saved and replica_of(c).copy.ballot.has_lost_writes
