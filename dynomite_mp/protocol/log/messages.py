@@ -140,6 +140,7 @@ class RemoteStatus(NamedTuple):
     is_filling: bool
     """It has started empty and is getting their keys, so it serves no client."""
     reaches_all: bool
+    """It hears all of them, and has every write of DC_EACH_SAFE_QUORUM."""
     sent: int = 0
     """The number of its last entry for them."""
     is_behind: bool = False
@@ -203,7 +204,8 @@ class Status(NamedTuple):
     can_vote: bool = True
     """False while it cannot write its ballot. The pre-vote must not count a vote that will not come."""
     may_repeat: bool = False
-    """Of a leader: it began with keys but no position, so it cannot tell which requests those keys already reflect."""
+    """Of a leader: it cannot tell which requests have run. It began with keys but no position, or may have lost entries
+    that another datacenter has."""
     is_reading: bool = False
     """It reads values for another replica, and their size explains the time that this has taken."""
     may_have_evicted: bool | None = None

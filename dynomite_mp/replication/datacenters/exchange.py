@@ -42,6 +42,7 @@ from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived
+from dynomite_mp.replication.datacenters.missed_writes import MissedWrites
 from dynomite_mp.replication.datacenters.origins import (
     WRITTEN,
     Slot,
@@ -53,7 +54,6 @@ from dynomite_mp.replication.datacenters.origins import (
     sync_of,
 )
 from dynomite_mp.replication.datacenters.positions import START, Positions
-from dynomite_mp.replication.datacenters.rounds import awaits_keys
 from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
@@ -99,7 +99,7 @@ class Peering:
         self._inherited = copy.log.last  # the last entry of earlier leaders
         self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
         self.is_behind = len(shard.members) == 1 or (self._is_cache and not copy.has_position)
-        self._missed: dict[int, int] = {}  # by origin: its last entry when this leader first heard of it
+        self._missed, self._may_miss_writes = MissedWrites(copy, self.catch_up, self.shippers), False
 
     @property
     def origin(self) -> int:
@@ -112,7 +112,7 @@ class Peering:
 
     def begin(self, *, has_lost_position: bool, may_miss_entries: bool) -> Job[None]:
         """Prepare the exchange before the leader's first entry, which stores the origins."""
-        copy = self._copy
+        copy, self._may_miss_writes = self._copy, has_lost_position or may_miss_entries
         self._written = copy.log.number_of(copy.log.last)
         for newest in map(entry_of, copy.log.read(copy.log.last, 0)):
             self._clock = self._entry_clock.resume(newest)
@@ -175,7 +175,7 @@ class Peering:
     def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET} | self._arrived
         sent = self._copy.log.number_of(self.last_sent)
-        reaches_all = all(one.status for one in self.shippers)
+        reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
         states = self._positions.first, self.catch_up.state
         return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind, *states)
 
@@ -191,8 +191,12 @@ class Peering:
 
     # ---- sending
 
+    @property
+    def _standing(self) -> tuple[object, ...]:
+        return self.is_filling, self.is_behind, self._may_miss_writes, [bool(one.status) for one in self.shippers]
+
     def find_receivers(self) -> None:
-        before = self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]
+        before, heard = self._standing, sum(bool(one.status) for one in self.shippers)
         for shipper in self.shippers:
             known = shipper.target, shipper.incarnation
             shipper.find_receiver()
@@ -200,10 +204,10 @@ class Peering:
                 self.flushes.hear(shipper.status.origins, shipper.status.origins)
                 self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
-        self.is_behind = self.is_behind and self._misses_writes()
-        if before != (self.is_filling, self.is_behind, [bool(one.status) for one in self.shippers]):
+        self._check_missed_writes()
+        if before != self._standing:
             self._env.has_update = True
-            if sum(bool(one.status) for one in self.shippers) > sum(before[-1]):
+            if sum(bool(one.status) for one in self.shippers) > heard:
                 self._entry_clock.announce()
         self.ship()
 
@@ -224,17 +228,12 @@ class Peering:
         is_inherited = self._positions.start < self._inherited and not self._begins_with
         return is_inherited and not (self.is_filling or has_old_release)
 
-    def _misses_writes(self) -> bool:
-        """Return whether a datacenter that can stand in for this shard has writes from before this leader's start."""
-        if self.catch_up.state is CatchingUp.WAITS:
-            return False
-        for status in (one.status for one in self.shippers if one.status and one.status.serves):
-            self._missed[status.origin] = missed = min(status.sent, self._missed.get(status.origin, status.sent))
-            if self._copy.origins.get(status.origin, 0) < missed or self.catch_up.coming or self._fork is not None:
-                return True
-            if self._is_cache and awaits_keys(status, self._copy.origins):  # a write that missed would delete its item
-                return True
-        return self._is_meeting
+    def _check_missed_writes(self) -> None:
+        has_fork, is_blocked = self._fork is not None, self.catch_up.state is CatchingUp.WAITS
+        if self.is_behind:
+            self.is_behind = not is_blocked and (self._missed.of_stand_ins(has_fork=has_fork) or self._is_meeting)
+        if self._may_miss_writes or has_fork:
+            self._may_miss_writes = self._missed.of_any(has_fork=has_fork)
 
     @property
     def _is_meeting(self) -> bool:

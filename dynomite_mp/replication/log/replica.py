@@ -175,7 +175,7 @@ class Replica(Jobs):
             lags=role.lags(),
             remote=role.exchange.status() if role.exchange else None,
             admitted=role.admission.member,
-            may_repeat=role.may_repeat,
+            may_repeat=role.may_repeat or (role.is_unclean and role.exchange is not None),
             terms=copy.log.last_terms(role.term),
         )
 

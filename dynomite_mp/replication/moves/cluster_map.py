@@ -86,7 +86,8 @@ class MapFields(NamedTuple):
     """Those of this change that have ended without a switch."""
     dead: tuple[str, ...] = ()
     """The nodes that `recover --lost` has named to end a change. The deletion of old keys does not wait for them.
-    Unlike `lost`, they stay members, so that a new machine can take their place."""
+    Unlike `lost`, they stay members, so that a new machine can take their place. A node that serves again is removed
+    from the list."""
     switched_us: int = 0
     """The time of the last switch, and at least the clock of every entry before it. 0: release 0.3.0 has dropped it."""
 
@@ -160,6 +161,10 @@ class ClusterMap(MapFields):
     def recovered(self, dead: Iterable[str]) -> "ClusterMap":
         """Abort the change if it has not switched."""
         return self.aborted()._replace(dead=tuple(sorted({*dead, *self.lost})))
+
+    def returned(self, one: str) -> "ClusterMap":
+        """End the decision about a node. Otherwise a restored node would apply it when that node is absent again."""
+        return self._replace(version=self.version + 1, dead=tuple(other for other in self.dead if other != one))
 
     def switched(self, clock_us: int = 0) -> "ClusterMap":
         if self.layout.has_log:

@@ -1,5 +1,7 @@
 """A former owner sends moved keys again, because their new shard has lost all keys and started empty.
 
+With several datacenters, it does that only if none has the keys of the switch. Otherwise a full sync supplies them.
+
 The values count as older than every write of that shard. So its deletions hold, and its other writes are repeated on
 top of the values. The ranges of other shards are not read.
 """
@@ -9,24 +11,54 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import AT_QUORUM
-from dynomite_mp.protocol.log.moves import Report, Unmerged, UnmergedEntry
+from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
+from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.moves.cluster_map import Layout
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
 from dynomite_mp.replication.moves.intake import NAME
-from dynomite_mp.replication.moves.merging import Sender, reading_time_ms
+from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges
+from dynomite_mp.replication.moves.ranges import Ranges, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
 
 PAGE_KEYS, PAGE_BYTES = 1000, 256 << 10
 EARLIEST_US: Final = 1
 
 
-def emptied_shards(layout: Layout, reports: Mapping[str, Report | None]) -> list[Shard]:
+def _has_other_keys(shard: Shard, layout: Layout, reports: Mapping[str, Report | None]) -> bool:
+    """Return whether it serves without the keys of the switch. With one datacenter, its ballot says that instead."""
+    holdings = {one.led[shard.name] for one in leaders_of(shard, layout, reports).values()}
+    return len(layout.shards) > 1 and holdings == {Holding.OTHER_KEYS}
+
+
+def emptied_shards(cluster_map: ClusterMap, reports: Mapping[str, Report | None], *, is_cache: bool) -> list[Shard]:
+    layout = cluster_map.layout
+    shards = [shard for own in layout.shards.values() for shard in own]
+
+    def is_no_source(shard: Shard) -> bool:
+        is_dead = all(layout.ids[one] in cluster_map.dead for one in shard.members)
+        return is_dead or _has_other_keys(shard, layout, reports)
+
     def is_emptied(shard: Shard) -> bool:
+        if _has_other_keys(shard, layout, reports):
+            return not is_cache and all(is_no_source(one) for one in shards if overlaps(shard, one))
         return any((report := reports.get(layout.ids[one])) and shard.name in report.emptied for one in shard.members)
 
-    return [shard for shards in layout.shards.values() for shard in shards if is_emptied(shard)]
+    return list(filter(is_emptied, shards))
+
+
+def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None], unsent: Ranges) -> Ranges | None:
+    """Return the tokens that a complete shard serves in some datacenter. None until all living members are in sync.
+    `unsent` are those whose keys this node could still send again."""
+    serving = {one: report for one, report in reports.items() if report is not None and report.is_serving}
+    if any(one not in serving and one not in cluster_map.dead for one in cluster_map.voters):
+        return None
+    layout, found = cluster_map.layout, []
+    for shard in (one for shards in layout.shards.values() for one in shards):
+        own = [serving[layout.ids[member]] for member in shard.members if layout.ids[member] in serving]
+        if own and not any(shard.name in report.incomplete for report in own):
+            found.append(without(shard.ranges, unsent if _has_other_keys(shard, layout, reports) else ()))
+    return union(*found)
 
 
 class LastCopies:

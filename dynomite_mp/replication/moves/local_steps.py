@@ -32,9 +32,10 @@ from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
-from dynomite_mp.replication.moves.last_copies import LastCopies, emptied_shards
+from dynomite_mp.replication.moves.last_copies import LastCopies, emptied_shards, served_ranges
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
+from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep
 from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
 from dynomite_mp.replication.moves.transfer import Interrupted
@@ -47,54 +48,9 @@ RETURNS_KEYS: Final = "it sends moved keys again, because their new shard has lo
 OLD_WRITES: Final = "it has writes from before it learned of the last switch; every other datacenter needs its leaders"
 
 
-def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
-    """Return the position of each shard, if all nodes have reported theirs and no two differ."""
-    found: dict[str, Position] = {}
-    for report in reports.values():
-        if report is None or report.positions is None:
-            return None
-        if any(found.setdefault(key, position) != position for key, position in report.positions):
-            return None
-    return found
-
-
-def pause_obstacles(reports: Mapping[str, Report | None]) -> dict[str, str]:
-    """Return why the nodes that hold up a pause have not taken its next step, by id."""
-    steps: tuple[tuple[Callable[[Report], object], str], ...] = (
-        (lambda one: not one.has_failed, "its copy has been interrupted, or its datastore is not connected"),
-        (lambda one: one.is_drained, "its clients' requests are not answered yet"),
-        (lambda one: one.positions is not None, "its replicas, its copies or another datacenter are not up to date"),
-        (lambda one: all(own == ends[key] for key, own in one.positions or ()), "it is missing the last writes"),
-        (lambda one: one.is_prepared, "its datastore has not stored the positions of the new logs"),
-    )
-    known, ends = {name: one for name, one in reports.items() if one is not None}, last_positions(reports)
-    found = ({name: why for name, one in known.items() if not is_done(one)} for is_done, why in steps)
-    return dict.fromkeys(reports.keys() - known.keys(), "it does not answer") or next(filter(None, found), {})
-
-
-def last_positions(reports: Mapping[str, Report | None]) -> dict[str, Position]:
-    ends: dict[str, Position] = {}
-    for key, position in (one for report in reports.values() if report for one in report.positions or ()):
-        ends[key] = max(position, ends.get(key, position))
-    return ends
-
-
-def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
-    """Return the tokens that a complete shard serves in some datacenter. None until all living members are in sync."""
-    serving = {one: report for one, report in reports.items() if report is not None and report.is_serving}
-    if any(one not in serving and one not in cluster_map.dead for one in cluster_map.voters):
-        return None
-    layout, found = cluster_map.layout, []
-    for shard in (one for shards in layout.shards.values() for one in shards):
-        own = [serving[layout.ids[member]] for member in shard.members if layout.ids[member] in serving]
-        if own and not any(shard.name in report.incomplete for report in own):
-            found.append(shard.ranges)
-    return union(*found)
-
-
 def _is_incomplete(replica: Replica) -> bool:
     exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
-    return replica.copy.ballot.has_lost_writes or (exchange is not None and exchange.is_filling)
+    return replica.copy.ballot.has_lost_writes or (exchange is not None and not exchange.serves)
 
 
 class LocalSteps:
@@ -335,7 +291,8 @@ class LocalSteps:
         stored = self._store.stored
         if not stored.awaits_others or (stored.held == EVERYTHING and self._cleaning is None):
             return self._clean_page(cluster_map) if self._is_free else None
-        for shard in emptied_shards(cluster_map.layout, reports) if self._returning is None else ():
+        emptied = emptied_shards(cluster_map, reports, is_cache=self._limits.is_cache)
+        for shard in emptied if self._returning is None else ():
             if ranges := common(shard.ranges, stored.given):
                 self._returning = LastCopies(self._host, shard, ranges, Sender(self._limits, self._send))
         if self._returning is not None:
@@ -381,7 +338,8 @@ class LocalSteps:
 
     def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
         """Return the tokens of the leftovers that no complete shard has. None: that is not known yet."""
-        stored, served = self._store.stored, served_ranges(cluster_map, reports)
+        stored = self._store.stored
+        served = served_ranges(cluster_map, reports, () if self._limits.is_cache else stored.given)
         return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
 
     def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:

@@ -5,9 +5,9 @@
 
 Its own full sync deletes those writes, and the log of that datacenter brings them back.
 
-With one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can look later,
-and a merge would repeat it. So the values of the written keys are set aside for an operator instead. Those of
-an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
+In an old log of one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can
+look later, and a merge would repeat it. So the values of the written keys are set aside for an operator instead. Those
+of an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
 
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
@@ -38,6 +38,7 @@ from dynomite_mp.protocol.log.entries import (
     SOURCE,
     WRITES,
     Operation,
+    entry_of,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import Contents
@@ -45,7 +46,7 @@ from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEn
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
-from dynomite_mp.replication.log.ports import Records
+from dynomite_mp.replication.log.ports import Disk, Records
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
@@ -88,6 +89,12 @@ def _owned(operation: Operation, owns: Callable[[bytes], bool]) -> Operation:
     return (*operation[:4], writes, operation[SOURCE])
 
 
+def _has_clocks(disk: Disk) -> bool:
+    """Return whether the log's entries were made for several datacenters."""
+    entries = EntryLog(disk)
+    return all(one.is_sent or one.seen for one in map(entry_of, entries.read(entries.last, 0)))
+
+
 def _records_in(records: Records) -> Iterator[list[bytes]]:
     number = records.first
     while number <= records.last:
@@ -106,7 +113,7 @@ class OldWrites:
         self._map = cluster_map
         self._datacenter = datacenter
         self._former = former
-        self._merges = len(cluster_map.layout.shards) > 1
+        self._merges = len(cluster_map.layout.shards) > 1 and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write

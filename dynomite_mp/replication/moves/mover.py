@@ -43,9 +43,9 @@ from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.local_steps import LocalSteps, agreed_positions, pause_obstacles
+from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
-from dynomite_mp.replication.moves.next_logs import latest_homes
+from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
 from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
@@ -464,6 +464,8 @@ class Mover:
         current = self.map
         if self._dead and self.is_member:
             return current.recovered(self._dead)
+        if self._ordered is None and self.id in current.dead and self.reports.get(self.id, Report()).is_serving:
+            return current.returned(self.id)
         if self._ordered is not None or not current.target or not self.is_member:
             return self._ordered
         is_driver = next(filter(self.hears, current.voters)) == self.id
@@ -473,19 +475,11 @@ class Mover:
             is_due = not current.pauses or waited_ms > min(AGAIN_MS << min(current.pauses - 1, 8), AGAIN_MOST_MS)
             is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
             return current.paused() if is_driver and is_due and is_ready else None
-        if is_driver and _are_prepared(reports):
+        if is_driver and are_prepared(reports):
             return current.switched(max(self._host.wall_us(), *(one.clock_us for one in reports.values() if one)))
         has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
         is_over = (is_driver and has_failed) or waited_ms > self._patience_ms * (1 if is_driver else 1.5)
         return current.resumed() if is_over else None
-
-
-def _are_prepared(reports: dict[str, Report | None]) -> bool:
-    prepared = [one for one in reports.values() if one is not None and one.is_prepared]
-    if len(prepared) < len(reports) or agreed_positions(reports) is None:
-        return False
-    homes = latest_homes(one.homes for one in prepared)
-    return all(one.prepared_homes == homes for one in prepared)
 
 
 def described(cluster_map: ClusterMap) -> str:

@@ -137,8 +137,8 @@ class Orders:
         joining -= set(members)
         facts |= await self._survey(joining, ())
         node = self._service.log
-        homes = {name for rule, names in (node.homes() if node else {}).items() if rule != "streams" for name in names}
-        homes |= {home.datacenter for home in config.homes if node is None or home.rule == "streams"}
+        moved = node.homes() if node else {}
+        homes = {name for home in config.homes for name in moved.get(home.rule, [home.datacenter])}
         gone = self._mover.outsiders.keys() - set(members)
         changes = changes._replace(add=tuple(sorted(joining)), remove=tuple(set(changes.remove) - gone))
         space = HASH_SPACES.get(config.hash, TOKEN_SPACE)

@@ -124,3 +124,21 @@ def test_a_former_owner_that_is_flushed_while_it_reads_sends_no_deletions(monkey
     assert world.run(10, lambda: not keys_at(old))
     world.run(2)
     assert pages == []
+
+
+def test_the_keys_return_if_the_other_datacenter_has_started_empty_too():
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=40)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    old, remote = world.members
+    for key in sorted(KEYS):
+        assert runs.ask(old, "SET", key.decode(), "7", level="DC_EACH_SAFE_QUORUM") == b"OK"
+    world.change(add=[("dc1", "r0")], remove=[old.address])
+    assert world.run(30, lambda: not old.mover.map.target, every_us=0), described(world)
+    new = list(world.machines.values())[-1]
+    starts = [FAULTS["new_machine"](world, new), FAULTS["new_machine"](world, remote)]
+    world.run(1)
+    for start in starts:
+        start()
+    assert world.run(30, world.is_settled), described(world)
+    assert (keys_at(new), keys_at(remote), world.misplaced()) == (KEYS, KEYS, [])
