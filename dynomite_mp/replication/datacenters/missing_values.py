@@ -2,7 +2,8 @@
 
 A shard skips a write that it cannot repeat, such as RENAME, and asks for its result. That request is in the log, but
 the positions are in the datastore's record, which can outlive the log. So the record lists these keys too. A leader
-whose log no longer shows a request repeats it before it sends any value.
+whose log no longer shows a request repeats it before it sends any value. A catch-up marks these values by this list
+too, because the table of changed keys can overflow at any time. Unmarked, they would undo the writes at their sender.
 
 As in a key's marks, a whole value or a write of the shard's own clients ends the wait. So does a merged overwrite.
 """
@@ -15,6 +16,7 @@ from dynomite_mp.replication.datacenters.marks import WANTED_IS_NEEDED, WANTED_P
 
 STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
 ROW_BYTES: Final = 16
+OLDER_MOST: Final = 100_000  # keys
 UNLOGGED: Final = 0
 
 
@@ -22,6 +24,7 @@ class MissingValues:
     def __init__(self, stored: Mapping[bytes, tuple[int, int]] | None = None) -> None:
         self.keys = dict(stored or {})
         """The place that is asked, and the entry of the request. The oldest comes first."""
+        self._older: dict[bytes, tuple[int, int]] = {}  # the record has no room for these
         self._size_bytes = sum(ROW_BYTES + len(key) for key in self.keys)
 
     def add(self, key: bytes, place: int, seq: int = UNLOGGED) -> None:
@@ -29,16 +32,29 @@ class MissingValues:
         self.keys[key] = place, seq
         self._size_bytes += ROW_BYTES + len(key)
         while self._size_bytes > STORED_BYTES_MOST:
-            self.remove((next(iter(self.keys)),))
+            oldest, request = next(iter(self.keys.items()))
+            self.remove((oldest,))
+            if len(self._older) < OLDER_MOST:
+                self._older[oldest] = request
+
+    @property
+    def has_any(self) -> bool:
+        return bool(self.keys or self._older)
+
+    def supplier_of(self, key: bytes) -> int:
+        """Return the place whose value the key waits for, or 0."""
+        place, _ = self.keys.get(key) or self._older.get(key, (0, 0))
+        return place
 
     def remove(self, keys: Iterable[bytes]) -> None:
-        for key in keys if self.keys else ():
+        for key in keys if self.has_any else ():
+            self._older.pop(key, None)
             if self.keys.pop(key, None):
                 self._size_bytes -= ROW_BYTES + len(key)
 
     def note(self, entry: Entry) -> None:
         """Update the missing keys from an entry. Requests are in an entry's last operation, which has no origin."""
-        if not (self.keys or (entry.operations and not entry.operations[-1][ORIGIN])):
+        if not (self.has_any or (entry.operations and not entry.operations[-1][ORIGIN])):
             return
         for _, _, _, _, writes, source in entry.operations:
             for kind, _, keys, _, content, _ in writes:

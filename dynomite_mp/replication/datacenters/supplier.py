@@ -87,6 +87,10 @@ class Supplier:
         for owns, vector in positions.ranges():
             for key in filter(owns, keys):
                 found[key].contains = joined(found[key].contains, vector)
+        last = copy.log.number_of(copy.log.last)
+        for key in keys:
+            if supplier := copy.missing.supplier_of(key):
+                found[key].request, found[key].supplier = found[key].request or last, supplier
         unmarked, values = Marks(), by_first_key(writes).items()
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
         rows += [(key, [], b"") for key in found] if fetch.which == Keys.EXPIRING else ()

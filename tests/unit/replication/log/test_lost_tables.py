@@ -1,5 +1,7 @@
 """A leader has lost its table of changed keys while another datacenter's writes are due, in the simulator."""
 
+import pytest
+
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from tests.sim.log.datacenters import settled
@@ -48,3 +50,33 @@ def test_a_leader_without_the_backlog_hands_over_to_a_replica_that_has_it():
     world.run(7)
     settled(world)
     assert [stored(machine, key) for machine in firsts for key in ("dc1", "dc2")] == [b"1"] * 4
+
+
+@pytest.mark.parametrize("later", [0, 1000])
+@pytest.mark.parametrize("is_trimmed", [False, True])
+def test_a_value_that_waits_for_a_skipped_write_does_not_undo_it_at_the_writer(is_trimmed, later):
+    world = started(0, 1, remote=[(1, 1)], delay_ms=10)
+    writer, other = world.machines.values()
+    write(writer, "SET {a}old v", "SET {a}new stale")
+    settled(world)
+    exchange, (replica,) = leader(other).exchange, other.node.replicas.values()
+    for shipper in exchange.shippers:  # its request for the result stays behind, as in a backlog
+        shipper.ship = lambda *_: None
+    send(other, (b"SET", b"{a}old", b"concurrent"), "DC_QUORUM", lambda *_: None)
+    write(writer, "RENAME {a}old {a}new")
+    assert world.run(1, lambda: b"{a}new" in replica.copy.missing.keys)
+    for number in range(later):
+        replica.copy.missing.add(b"later%d" % number, exchange.shippers[0].remote.place, replica.copy.log.last)
+    replica.copy.log.index(replica.copy.log.last)
+    replica.copy.log.changes.reset(replica.copy.log.last)  # as at an overflow
+    if is_trimmed:
+        replica.copy.log.trim(replica.copy.log.last + 1, 0, 1)
+    write(other, "SET filler v")
+    theirs = leader(writer).exchange
+    theirs.catch_up._start(Mode.MERGES, theirs.shippers)
+    world.run(2)
+    assert stored(writer, "{a}new") == b"v"
+    for shipper in exchange.shippers:
+        del shipper.ship
+    settled(world)
+    assert stored(other, "{a}new") == b"v"
