@@ -9,6 +9,7 @@ with the latest of those writes is asked for its whole value:
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
+    its keys are in several shards here               SENT_VALUE is in the same entry (see split_writes.py)
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
@@ -338,6 +339,8 @@ class Arrivals:
             self._want(entry, key, entry.place, False, WHOLE)
             return []
         self._values[key], self._merger.expected[key] = False, None
+        if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
+            del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = self._standing(window, unseen, theirs) if unseen else []
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)

@@ -44,6 +44,14 @@ cdef class Lifetime:
         new.complete_since = NEVER
         return new
 
+    @staticmethod
+    def of_result(deadline_ms, int64_t now):
+        """Return the lifetime of a value that a command such as RENAME has just computed. None: the key is missing."""
+        cdef Lifetime new = Lifetime.__new__(Lifetime)
+        new.created, new.changed = ABSENT if deadline_ms is None else now, now
+        new.deadline = new.first_deadline = deadline_us(deadline_ms or 0)
+        return new
+
     @property
     def packed(self):
         return (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,

@@ -19,10 +19,8 @@ from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
-    CHECKPOINT,
     KEYS,
     OVERWRITE,
-    RESERVED,
     Entry,
     Operation,
     as_kept,
@@ -50,14 +48,15 @@ from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
 from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
-from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
+from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.split_writes import split_results
 from dynomite_mp.replication.datacenters.write_times import EntryClock
 from dynomite_mp.replication.log.batch import Answer, Batch
-from dynomite_mp.replication.log.checkpointed_overwrites import as_reply
+from dynomite_mp.replication.log.checkpoint import checkpoint
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.late_writes import LaterWrites, MissedWrites, Transaction, set_aside_unordered
-from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
+from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Merges
 from dynomite_mp.replication.log.outbox_deadlines import limit_deadlines
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY, Acknowledgement, Overwrites
@@ -129,26 +128,7 @@ class Batches:
         return [one.number for one in requests if one.kind < BLIND and self._slow.may_hang(origin, one)]
 
     def checkpoint(self, notes: Sequence[bytes] = ()) -> Job[Batch]:
-        """Build an entry with this replica's values of its dirty keys, which are the truth from now on. `notes` are
-        reserved names, which the entry lists among its keys."""
-        copy = self._copy
-        batch = Batch(self._env.wall_us())
-        keys = [key for key in copy.dirty if not key.startswith(RESERVED)]
-        values = yield from copy.datastore.values(keys, False, batch.started_us // 1000)
-        writes = [(CHECKPOINT, *write[1:]) for write in values]
-        times = as_reply(copy.unlogged)
-        operations: list[Operation] = [(0, 0, batch.started_us, times, writes, AT_QUORUM)] if writes or times else []
-        if self._exchange is not None and (value_requests := self._exchange.repeated_requests()):
-            operations.append((0, 0, batch.started_us, None, value_requests, AT_QUORUM))
-        keys += notes
-        if notes and notes[-1].startswith(EXPIRED) and not copy.datastore.evicts:
-            copy.origins = copy.origins_with(({slot(Slot.EXPIRED): copy.log.number_of(copy.log.last + 1)},))
-        batch.entry = Entry(self._term, copy.log.last + 1, copy.commit, operations, keys, {}, (), dict(copy.origins))
-        if self._exchange is not None:
-            batch.entry = self._exchange.with_clock(batch.entry, copy.origins, is_sent=True)
-        elif not copy.ballot.log_id:
-            batch.entry = batch.entry._replace(clock=batch.started_us)
-        return batch
+        return checkpoint(Batch(self._env.wall_us()), self._copy, self._term, self._exchange, notes)
 
     def execute(self) -> Job[Batch]:
         batch = Batch(self._env.wall_us(), self._copy.datastore.transaction_bytes)
@@ -418,6 +398,8 @@ class Batches:
         if batch.arrivals is not None:
             refused = [key for work in batch.works for key in work.failed]
             batch.notes += yield from batch.arrivals.finish(executed, refused)
+        elif self._positions.is_split and record:
+            batch.notes += yield from split_results(copy, self._positions, batch)
         if record:
             self._set_entry(batch, operations, executed, origins)
 

@@ -143,11 +143,14 @@ def settled(world):
     assert remote_differences(world) == []
 
 
-def bursts(seed, count, groups=60):
+def bursts(seed, count, groups=60, last_nodes=1):
     """Each pair of keys gets a burst of a few kinds of writes and is then left alone, so no later write hides a
-    difference between the datacenters. Returns the differences, each with the writes of its keys."""
-    world, *machines = datacenters(count, seed=seed)
-    rng, sent = world.rng, {}
+    difference between the datacenters. Returns the differences, each with the writes of its keys.
+
+    `last_nodes`: the last datacenter has so many shards."""
+    world = started(seed, 1, 1, remote=[(1, 1)] * (count - 2) + [(1, last_nodes)])
+    settle_all(world)
+    rng, sent, machines = world.rng, {}, list(world.machines.values())
 
     def write(machine, prefix, words):
         sent.setdefault(prefix, []).append(f"{world.now_us // 1000} {machine.datacenter} {' '.join(words)}")
@@ -161,7 +164,8 @@ def bursts(seed, count, groups=60):
             key, other = "ba" if rng.random() < swapped_share else "ab"
             values = {"K": prefix + key, "O": prefix + other, "V": f"v{unique}"}
             words = [values.get(word, word) for word in rng.choice(templates).split()]
-            world.at(rng.random() * span_us, write, rng.choice(machines), prefix, words)
+            able = machines[: count - 1] if last_nodes > 1 and values["O"] in words else machines
+            world.at(rng.random() * span_us, write, rng.choice(able), prefix, words)
     world.run(rng.random() * 0.3)
     fault = rng.choice(("none", "none", "datacenter", "two_datacenters", "stall", "kill"))
     end = REMOTE_FAULTS[fault](world, machines[0])
