@@ -25,8 +25,8 @@ Invariants:
   catch up. If the source cannot do that either, an operator decides;
 - before its positions claim a lost write of its own that the source has skipped, a shard looks for the result in the
   other reachable datacenters. Otherwise it would answer the source's request with an older value;
-- keys without a position leave the shard only if no datacenter has followed its log, or by an operator's order. They
-  may be an old copy, which would undo deletions;
+- keys without a position leave the shard only if none of their shards has followed its log, or by an operator's order.
+  They may be an old copy, which would undo deletions;
 - such keys are replaced only by a source that has all writes of the shard's former log, or by an operator's order.
 """
 
@@ -161,8 +161,7 @@ class CatchUp:
             self._left |= spread
         self._blocked, self.coming = [], {}
         if self._is_outdated:
-            sources = self._fills.of_datacenters(sources, self._fills.has_followed)
-            has_heard = all(one.status for one in self._shippers.values())
+            sources, has_heard = self._fills.followers(sources), all(one.status for one in self._shippers.values())
             self._gives_up |= not sources and (has_heard or (self._may_be_first and not self._is_early))
             whole = self._fills.of_datacenters(sources, self._may_replace)
             self._blocked, sources = [] if whole or self._round else list(sources), whole
@@ -347,6 +346,7 @@ class CatchUp:
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
         self._round = rounds.new_round(mode, sources, logged, self._copy.origins, is_outdated=self._is_outdated)
+        self._round.is_partial = self._is_outdated and not self._fills.are_all_of(self.source, sources)
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
@@ -478,7 +478,8 @@ class CatchUp:
             self._searched |= {own.search} if own.search else set()
             origins |= own.result(positions, self._copy.origins)
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
-        if mode is Mode.REPLACES and (is_first or is_last):  # a third datacenter may have the writes that are given up
+        # Some keys without a position have no source, or a third datacenter may have the writes that are given up.
+        if (is_first and own.is_partial) or (mode is Mode.REPLACES and (is_first or is_last)):
             origins |= positions.new_base()
         return page._replace(is_last=is_last, sent=None if page.has_history else own.sent)
 

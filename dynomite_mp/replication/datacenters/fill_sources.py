@@ -26,9 +26,19 @@ class FillSources:
         self.lost: set[str] = set()  # members
 
     def of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
-        """Return the sources of the datacenters in which every shard passes that test."""
-        missing = {one.remote.datacenter for one in self._shippers if not (one in sources and test(one, sources[one]))}
+        """Return the sources of the datacenters in which every source passes that test."""
+        missing = {one.remote.datacenter for one, status in sources.items() if not test(one, status)}
         return {one: status for one, status in sources.items() if one.remote.datacenter not in missing}
+
+    def followers(self, sources: Sources) -> Sources:
+        """Return the sources that can replace keys without a position. Only a part of a datacenter may have followed
+        the lost log. That part counts if all shards are reachable, and no whole datacenter has followed it."""
+        found = {one: status for one, status in sources.items() if self.has_followed(one, status)}
+        whole = self.of_datacenters(found, lambda one, _: self.are_all_of(one.remote.datacenter, found))
+        return whole if whole or not all(one.status for one in self._shippers) else found
+
+    def are_all_of(self, datacenter: str, sources: Collection[Shipper]) -> bool:
+        return all(one in sources for one in self._shippers if one.remote.datacenter == datacenter)
 
     def has_followed(self, _: Shipper, status: RemoteStatus) -> bool:
         """Return whether it has followed a log that this shard has lost. An empty or outdated shard has not."""

@@ -4,6 +4,7 @@
     one has, and it has all writes of that log             a full sync replaces the keys
     one has, and it may be missing writes of the keys      an operator decides
 
+If only some shards of a datacenter have followed the log, the first row applies to the keys of its other shards.
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """
 

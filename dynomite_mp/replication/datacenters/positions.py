@@ -247,10 +247,11 @@ class Positions:
 
     def floor(self, place: int) -> Seen:
         """Return the vector of the writes whose keys neither the log nor the table of changed keys names."""
-        origins, seen = self._copy.origins, self._seen_at_floor()
-        copied = {one: last for one in remote_origins(origins) if (last := origins.get(slot(Slot.FLOOR, one), 0))}
+        origins, seen, now = self._copy.origins, self._seen_at_floor(), self.now(place)
+        # A fill stores one floor for all its sources, and only some of them may have had an origin's writes.
+        copied = {one: own for one, last in now.items() if (own := min(last, origins.get(slot(Slot.FLOOR, one), 0)))}
         # The log may have dropped the first pages of a catch-up, and the positions have risen only with the last.
-        paged = ((one, last, seen.get(slot(Slot.COPIED, one), 0)) for one, last in self.now(place).items())
+        paged = ((one, last, seen.get(slot(Slot.COPIED, one), 0)) for one, last in now.items())
         copied = joined(copied, {one: min(last, most) for one, last, most in paged if most and not is_base(most)})
         return self.shared(place, joined(seen, copied))
 

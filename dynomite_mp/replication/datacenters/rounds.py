@@ -41,6 +41,8 @@ class Round:
     is_portable: bool = False
     keeps_keys: bool = False
     """The shard has keys from an earlier source, of which these sources know nothing."""
+    is_partial: bool = False
+    """The shard's keys have no position, and these sources own only some of them. The rest stay."""
     results: dict[int, Seen] = field(default_factory=dict)
     floor: Seen = field(default_factory=dict)
     unnamed: Seen = field(default_factory=dict)  # the floor in the last page

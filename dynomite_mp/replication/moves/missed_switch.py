@@ -50,10 +50,10 @@ from dynomite_mp.replication.log.ports import Disk, Records
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
-from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import EVERYTHING
+from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
 
 log = logging.getLogger("dynomite_mp.io")
@@ -63,8 +63,7 @@ ROWS_AT_ONCE: Final = 100
 
 
 def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
-    """Return the datacenter that is to merge the writes. None: that is not known yet. Empty: none, because the
-    restored keys stay, and they have those writes."""
+    """Return the datacenter that is to merge the writes, or None if that is not known yet."""
     layout, gone = cluster_map.layout, {*cluster_map.dead, *cluster_map.lost}
     holdings: dict[str, int] = {}
     for name, shards in layout.shards.items():
@@ -73,11 +72,16 @@ def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report 
             holdings[name] = min(map(min, led))
         elif name != own and not any(gone.issuperset(map(layout.ids.get, shard.members)) for shard in shards):
             return None
-    if holdings.get(own) == Holding.OTHER_KEYS:
-        return ""
     others = [(-holding, name) for name, holding in holdings.items() if name != own and holding]
     _, best = min(others, default=(0, own if own in holdings else None))
     return best
+
+
+def _with_other_keys(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> list[Shard]:
+    """Return the datacenter's shards that have kept their replicas' keys, because nothing could replace those."""
+    layout = cluster_map.layout
+    led = ((shard, leaders_of(shard, layout, reports).values()) for shard in layout.shards[own])
+    return [shard for shard, all_ in led if any(one.led[shard.name] == Holding.OTHER_KEYS for one in all_)]
 
 
 def _origin_of(*names: object) -> int:
@@ -106,12 +110,12 @@ class OldWrites:
     """`former` are the names of the shards whose files the node has from the old generation."""
 
     def __init__(
-        self, host: MoveHost, cluster_map: ClusterMap, datacenter: str, former: Sequence[str], sender: Sender
+        self, host: MoveHost, cluster_map: ClusterMap, node: MapNode, former: Sequence[str], sender: Sender
     ) -> None:
         self.sender = sender
         self._host = host
         self._map = cluster_map
-        self._datacenter = datacenter
+        self._datacenter, self._member = node.dc, cluster_map.layout.members[node.id]
         self._former = former
         self._merges = len(cluster_map.layout.shards) > 1 and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
@@ -121,6 +125,8 @@ class OldWrites:
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Shard] | None = None  # those that have yet to get the file
+        self._unsent: Ranges = ()  # the tokens whose shards may have the writes already
+        self._doubtful = EVERYTHING  # the tokens whose writes are set aside
         self._next = 0  # of its records
 
     # ---- collecting
@@ -253,13 +259,10 @@ class OldWrites:
     def send(self, now_ms: float, reports: Mapping[str, Report | None]) -> bool:
         """Return whether the leaders have all."""
         layout, file = self._map.layout, self._file
-        if not self._merges:
+        if not self._merges or file.first > file.last:
             return self._set_aside_page()
-        if self._shards is None:
-            receiver = receiver_of(self._map, self._datacenter, reports) if file.first <= file.last else ""
-            if receiver is None:
-                return False
-            self._shards = list(layout.shards.get(receiver, ()))
+        if self._shards is None and not self._choose_shards(reports):
+            return False
         if self._shards and self.sender.page is None:
             self._next = max(self._next, file.first)
             if self._next > file.last:
@@ -268,20 +271,35 @@ class OldWrites:
                 self._read_page(self._shards[0])
         if self._shards:
             self.sender.send(now_ms, list(leaders_of(self._shards[0], layout, reports)))
-        return not self._shards
+        return not self._shards and (not self._doubtful or self._set_aside_page())
+
+    def _choose_shards(self, reports: Mapping[str, Report | None]) -> bool:
+        """Return False until the receiver is known. A shard that keeps this node's keys has the writes. One that keeps
+        other nodes' keys can have them only from another rack."""
+        layout, own = self._map.layout, self._datacenter
+        receiver = receiver_of(self._map, own, reports)
+        if receiver is None:
+            return False
+        kept = _with_other_keys(self._map, own, reports)
+        self._unsent = union(*(one.ranges for one in kept if len(one.members) > 1 or self._member in one.members))
+        self._doubtful = without(self._unsent, union(*(one.ranges for one in kept if self._member in one.members)))
+        self._shards = [shard for shard in layout.shards[receiver] if without(shard.ranges, self._unsent)]
+        return True
 
     def _set_aside_page(self) -> bool:
         """Return whether none is left. A restart sets them aside again."""
         self._next = max(self._next, self._file.first)
         if self._next <= self._file.last and (node := self._host.log) is not None:
             records = self._file.read(self._next, READ_BYTES)
-            if writes := [write for _, _, own, _ in map(unpack, records) for one in own for write in one[WRITES]]:
+            operations = (one for _, _, own, _ in map(unpack, records) for one in own)
+            owns = self._host.keys_in(self._doubtful)
+            if writes := [write for one in operations for write in _owned(one, owns)[WRITES]]:
                 node.set_aside(writes)
             self._next += len(records)
         return self._next > self._file.last
 
     def _read_page(self, shard: Shard) -> None:
-        records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(shard.ranges)
+        records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(without(shard.ranges, self._unsent))
         self._next += len(records)
         entries: list[UnmergedEntry] = []
         for origin, number, operations, present in map(unpack, records):

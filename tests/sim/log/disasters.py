@@ -232,8 +232,11 @@ class Disaster:
             self.world.at(self.rng.expovariate(1 / THINK_MS) * 1000, self._client, machine)
 
         if not self._is_over:
-            request, take = self.ledger.next_write()
+            request, take = self._next_write(machine)
             runs.send(machine, request, self.level, done)
+
+    def _next_write(self, _machine):
+        return self.ledger.next_write()
 
     def _count(self, name, amount=1):
         """A sync takes only milliseconds here, so it gets a burst of writes to race with."""

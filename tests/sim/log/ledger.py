@@ -28,6 +28,10 @@ class Fact:
     witness: "Fact | None" = None
     """Was written together with it. A key is also missing in a datastore from before its time."""
 
+    @property
+    def is_written_once(self):
+        return self.value is not None and b"k" in self.key
+
     def holds_in(self, values):
         found = values.get(self.key)
         if self.witness is not None and not self.witness.holds_in(values):

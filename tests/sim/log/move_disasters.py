@@ -10,10 +10,11 @@ from random import Random
 
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import status_of
 
-from . import disasters, runs
+from . import disasters, outages, runs
 from .disasters import DAMAGES, KEPT, Disaster
 from .ledger import Ledger, is_whole
 from .move_runs import STATES
@@ -22,6 +23,19 @@ from .moves import MovingWorld, described
 SHAPES = ((3, 1), (3, 1), (3, 1), (2, 1), (2, 2), (3, 2))
 REMOTES = ((), (), (), ((1, 1),), ((1, 2),), ((2, 1),), ((1, 2), (1, 1)), ((2, 1), (1, 3)))
 """The racks and the nodes per rack of the first datacenter, and of the others."""
+DATACENTERS = {
+    ((1, 1), (1, 1)): 22,
+    ((1, 1), (1, 2)): 16,
+    ((1, 2), (1, 1)): 16,
+    ((2, 1), (1, 1)): 16,
+    ((1, 1), (2, 1)): 8,
+    ((1, 1), (1, 1), (1, 1)): 10,
+    ((3, 1), (1, 1)): 6,
+    ((2, 1), (1, 2)): 3,
+    ((2, 1), (1, 2), (1, 1)): 2,
+    ((3, 1), (2, 1)): 1,
+}
+"""Clusters of several datacenters, with their share of the seeds. A run's time grows with the square of its nodes."""
 RATES = (0, 50_000, 200_000)
 FAULTS = (*disasters.LINKS, *DAMAGES, "clock", "rotten_entry", "interrupted_sync", "poison", "lost_for_good")
 
@@ -40,21 +54,32 @@ def changes_of(world):
     }
     if len(world.map.layout.shards["dc1"]) > 1:
         changes["shrink"] = {"remove": [one.address for one in world.members if one.datacenter == "dc1"][1::2]}
+    if len(own) == 1:
+        del changes["remove_rack"]
     if racks != own:
         changes["remove_datacenter"] = {"remove": ["dc2"]}
     return changes
 
 
 class MovingLedger(Ledger):
-    def excuse_unheld(self, without=()):
-        """During a pause, the nodes may already have decided on the switch, so both generations must hold a write."""
+    def excuse_unheld(self, without=(), counts_remote=True):
+        """During a pause, the nodes may already have decided on the switch, so both generations must hold a write.
+
+        Another datacenter must supply a key that was written once. The merge rules may drop older writes of others."""
         world, current = self._world, self._world.map
         is_deciding = current.is_paused and any(one.stored.proposal for one in world.machines.values())
         for layout in (current.layout, current.next_layout) if is_deciding else (current.layout,):
-            for shard in layout.shards["dc1"]:
+            held = {name: [] for name in layout.shards}
+            for name, shard in ((name, one) for name, own in layout.shards.items() for one in own):
                 machines = [one for one in world.replicas_of(shard, layout) if one not in without]
-                held, owns = [one.store.keys.values for one in machines if is_whole(one, shard)], world.keys_in(shard)
-                self.excuse(lambda fact, held=held, owns=owns: owns(fact.key) and not any(map(fact.holds_in, held)))
+                counts = is_whole if name == "dc1" else outages.is_filled
+                held[name] += [(world.keys_in(shard), one.store.keys.values) for one in machines if counts(one, shard)]
+
+            def is_unheld(fact, held=held):
+                names = held if counts_remote and fact.is_written_once else ["dc1"]
+                return not any(owns(fact.key) and fact.holds_in(one) for name in names for owns, one in held[name])
+
+            self.excuse(is_unheld)
 
     def _final_values(self):
         self._world.shards = self._world.map.layout.shards["dc1"]
@@ -62,9 +87,13 @@ class MovingLedger(Ledger):
 
 
 class MovingDisaster(Disaster):
-    def __init__(self, seed, faults=FAULTS):  # it makes another world than its base
+    """`has_remote`: draw one of DATACENTERS, with logs that overflow within a second."""
+
+    def __init__(self, seed, faults=FAULTS, has_remote=False):  # it makes another world than its base
         rng = Random(f"moving disaster {seed}")
         shape, remote, log_bytes = rng.choice(SHAPES), rng.choice(REMOTES), rng.choice((1500, 6000, 50_000))
+        if has_remote:
+            (shape, *remote), log_bytes = rng.choices(list(DATACENTERS), DATACENTERS.values())[0], min(log_bytes, 3000)
         limits = Limits(log_bytes=log_bytes, recent_bytes=rng.choice((500, 1200)), part_bytes=1024)
         self.world = MovingWorld(seed, *shape, limits=limits, remote=remote, delay_ms=20)
         self.rng, self.ledger = self.world.rng, MovingLedger(self.world)
@@ -115,6 +144,21 @@ class MovingDisaster(Disaster):
     def order(self, machine, call):
         machine.happen(machine.life, lambda: machine.node and [call(one) for one in machine.node.replicas.values()])
 
+    def _next_write(self, machine):
+        """A machine on another disk may take writes before it learns the map. The manual lists two losses of those:
+        all at a removed node, and one side's writes of a key that both have written, since the logs overflow."""
+
+        def take_by_map(outcome, reply):
+            count, own, current = len(self.ledger.facts), machine.stored.map, self.world.map
+            take(outcome, reply)
+            if machine.address in self._restored and (own.version if own else 0) < current.version:
+                is_removed = machine not in self.world.members
+                keys = {one.key for one in self.ledger.facts[count:] if is_removed or not one.is_written_once}
+                self.ledger.excuse(lambda fact: fact.key in keys)
+
+        request, take = self.ledger.next_write()
+        return request, take_by_map
+
     def _watch(self):
         """No client writes the kept keys. So while the cluster must have them, no owner may delete one."""
         world, current = self.world, self.world.map
@@ -122,6 +166,9 @@ class MovingDisaster(Disaster):
             for machine in world.members:
                 owns = [world.keys_in(shard) for shard in current.layout.shards_at(current.ids[machine.address])]
                 found = {key for one in owns for key in filter(one, KEPT.intersection(machine.store.keys.values))}
+                if (known := machine.stored.map) and known.generation < current.generation:  # it may restart a copy
+                    former = known.layout.ranges_of(machine.stored.id)
+                    found = set(filter(machine.keys_in(Shard("", (), former)), found))
                 if gone := [key for key in self._kept.get(machine, set()) - found if any(one(key) for one in owns)]:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
                 self._kept[machine] = found
@@ -210,6 +257,7 @@ class MovingDisaster(Disaster):
                         continue
                     self.note("the operator chooses", choice, "because", stuck.reason)
                     self._has_chosen_leader = True
+                    self.ledger.excuse_unheld(self.declared, counts_remote=False)  # the writes that have failed over
                     machine.happen(machine.life, machine.node.decide, Decide((), choice.leader, False))
                     return
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:

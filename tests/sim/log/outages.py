@@ -252,7 +252,7 @@ class Outage:
 
     def _excuse(self, key):
         """A key may return to the newest value that a whole replica has."""
-        held = [one.store.keys.values.get(key.name) for one, shard in self._holders(key) if _is_whole(one, shard)]
+        held = [one.store.keys.values.get(key.name) for one, shard in self._holders(key) if is_filled(one, shard)]
         if key.values[key.least] is None and None in held and len(set(map(repr, held))) == 1:
             return
         if not any(value in held for value in key.values[key.least :] if value is not None):
@@ -443,10 +443,10 @@ def _record_at(machine, shard):
     return stored and Record(*stored)
 
 
-def _is_whole(machine, shard):
+def is_filled(machine, shard):
     record = _record_at(machine, shard)
-    is_filled = bool(record) and not record.origins.get(FILL, 0) % 2
-    return is_filled and record.contents == Contents.EXACT and not record.dirty
+    has_all = bool(record) and not record.origins.get(FILL, 0) % 2
+    return has_all and record.contents == Contents.EXACT and not record.dirty
 
 
 def problems_of(seed, faults=tuple(FAULTS), count=0, kind=Outage):
