@@ -75,6 +75,8 @@ class Report(NamedTuple):
     """With `positions`: the highest clock of its replicas' entries."""
     flushes: dict[int, int] = {}
     """With `positions`: the id of the last delayed flush of each of its replicas, by slot."""
+    histories: dict[str, tuple[int, Sequence[tuple[int, int]]]] = {}
+    """For each shard in `led`: the id of its log, and its last terms with their first entries."""
 
 
 class Decided(NamedTuple):
@@ -186,6 +188,8 @@ class Merged(NamedTuple):
     number: int
     dropped: int
     """The keys whose writes could not be merged."""
+    commit: tuple[int, int, int] = (0, 0, 0)
+    """The id of the log, and the term and the sequence number of an entry behind the page."""
 
 
 class Survey(NamedTuple):

@@ -326,11 +326,12 @@ class CatchUp:
         if self._is_outdated and order.leader == self._env.me:
             self._gives_up, self._preferred = True, self._env.datacenter
         for one in self._blocked if self.state is CatchingUp.WAITS else ():
+            name = one.remote.datacenter
             if order.leader in one.remote.shard.members and self._is_outdated:
-                self._preferred = one.remote.datacenter
+                self._preferred = name
             elif order.leader in one.remote.shard.members:
                 self._env.host.count("log_incomplete_merges")
-                self._start(Mode.REPLACES, [one])
+                self._start(Mode.REPLACES, [own for own in self._blocked if own.remote.datacenter == name])
 
     def new_origins(self) -> dict[int, int]:
         """Return the origins of a notice, or those that end an unfinished full sync by an operator's order."""
@@ -345,8 +346,9 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        self._round = rounds.new_round(mode, sources, logged, self._copy.origins, is_outdated=self._is_outdated)
-        self._round.is_partial = self._is_outdated and not self._fills.are_all_of(self.source, sources)
+        origins, is_outdated = self._copy.origins, self._is_outdated
+        self._round = rounds.new_round(mode, sources, logged, origins, self._positions, is_outdated=is_outdated)
+        self._round.is_partial = is_outdated and not self._fills.are_all_of(self.source, sources)
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 

@@ -28,7 +28,7 @@ class Source(NamedTuple):
 
 @dataclass(slots=True)
 class Round:
-    """One catch-up. Only that of an empty shard has several sources."""
+    """One catch-up. It has several sources only to fill the shard, or to replace its keys."""
 
     mode: Mode
     sources: deque[Source]
@@ -138,16 +138,19 @@ def bases_beyond(vector: Seen, other: Seen) -> list[tuple[int, int]]:
 
 
 def new_round(
-    mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int], *, is_outdated: bool
-) -> Round:
+    mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int], positions: Positions,
+    *, is_outdated: bool,
+) -> Round:  # fmt: skip
     own, known = Round(mode, deque(Source(one, one.target) for one in sources), logged), set[int]()
-    for status in (one.status for one in sources if one.status):
-        known |= {status.origin, *status.origins}
+    for place, status in ((one.remote.place, one.status) for one in sources if one.status):
+        # A source may know an origin only for the keys of another shard.
+        known |= {status.origin, *(one for one, last in positions.shared(place, status.origins, place).items() if last)}
         if mode is Mode.RELOADS or (mode is Mode.ADDS and logged):
             own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
         else:
             own.notices |= notices_of(status, stored)
-    own.keeps_keys = mode is Mode.FILLS and not (is_outdated or remote_origins(stored).keys() <= known)
+    held = {one for one, last in remote_origins(stored).items() if last or stored.get(slot(Slot.COPIED, one))}
+    own.keeps_keys = mode is Mode.FILLS and not (is_outdated or held <= known)
     return own
 
 

@@ -60,7 +60,7 @@ class Follower:
         self.is_matched = False  # its log is a prefix of the leader's
         self.needs_sync = False  # and waits to be admitted
         self.is_admitted = False
-        self.leader_has_evicted = False
+        self.leader_has_evicted = self.leader_doubts_clock = False
         self.may_reload = False  # evicted keys: no other replica can have more of them than the leader
         self.trouble = ""
         self._log_info: LogInfo | None = None
@@ -182,9 +182,11 @@ class Follower:
         if self._hand_over is not None and self._hand_over.is_done:
             self._hand_over = None
             copier.start(Goal.MERGE, FULL)
-        if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not copy.expired_ms):
+        # Such a leader answers no scan. A waiting fetch would hold back the entries that its successor needs.
+        may_scan = copy.expired_ms and not self.leader_doubts_clock
+        if copier.goal is Goal.EXPIRY and (self._expiry_doubts != copy.expiry_doubts or not may_scan):
             copier.stop()
-        is_due = copy.expired_ms and copier.goal is Goal.NONE and self._hand_over is None
+        is_due = may_scan and copier.goal is Goal.NONE and self._hand_over is None
         if is_due and not (copy.expires_early or self._env.clock_error_us()):
             self._expiry_doubts = copy.expiry_doubts
             copier.start(Goal.EXPIRY, [Pass(own, Keys.EXPIRING, copy.expired_ms, own) for own in (False, True)])

@@ -743,6 +743,7 @@ class Replica(Jobs):
         if isinstance(self.role, Follower):
             self.role.is_admitted = status.admitted == self._env.me or not self._env.peers.is_current(leader)
             self.role.leader_has_evicted = bool(status.may_have_evicted)
+            self.role.leader_doubts_clock = status.handicap >= Handicap.UNREAD_CLOCK
             self.role.may_reload = not status.may_have_evicted or self.has_no_whole_copy
         is_trusted = not (self._clock_error_us or self.copy.may_miss_keys or self._is_stalled)
         is_matched = isinstance(self.role, Follower) and self.role.is_matched

@@ -99,7 +99,7 @@ class Intake:
         self._jobs: set[Job[None]] = set()  # see Transfer.forget_links
         self._leftovers = 0  # the cursor of their deletion
         self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # DUMP may take long
-        self._clock_ms = 0  # its highest reading
+        self.clock_ms = 0  # its highest reading
         self._scanning_ms = -math.inf  # when it last had pages to copy
         self._page_ms = 0.0  # when the rate allows the next page
         self.prepared: tuple[int, dict[int, int]] | None = None
@@ -190,12 +190,12 @@ class Intake:
                 source.is_arriving, source.objection = True, ""
 
     def _pull(self, source: Source, pull: Pull) -> None:
-        source.pull, source.clock_ms, source.is_arriving, source.objection = pull, self._clock_ms, False, ""
+        source.pull, source.clock_ms, source.is_arriving, source.objection = pull, self.clock_ms, False, ""
         self._send(source.nodes[0], pull)
 
     def ask(self, now_ms: float, ends: Mapping[str, Position] | None) -> None:
         """Send the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
-        self._clock_ms = max(self._clock_ms, self._host.wall_us() // 1000)
+        self.clock_ms = max(self.clock_ms, self._host.wall_us() // 1000)
         for source in self._sources if self._has_begun else ():
             transfer, node = source.transfer, source.nodes[0]
             if source.is_taking:
@@ -245,7 +245,7 @@ class Intake:
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
         skew_ms = 2 * self._limits.skew_ms
-        if pulled.clock_ms and not source.clock_ms - skew_ms <= pulled.clock_ms <= self._clock_ms + skew_ms:
+        if pulled.clock_ms and not source.clock_ms - skew_ms <= pulled.clock_ms <= self.clock_ms + skew_ms:
             # The datastore whose clock is ahead has expired keys early.
             raise Interrupted(f"its clock differs from that of its source {source.nodes[0].address}; set the clock")
         source.pull, source.pulled, source.is_taking = None, None, True

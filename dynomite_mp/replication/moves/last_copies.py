@@ -4,20 +4,25 @@ With several datacenters, it does that only if none has the keys of the switch. 
 
 The values count as older than every write of that shard. So its deletions hold, and its other writes are repeated on
 top of the values. The ranges of other shards are not read.
+
+Invariant: the keys count as sent only while the shard's log has the entries that have merged them.
 """
 
 from collections.abc import Mapping
+from itertools import pairwise
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import AT_QUORUM
+from dynomite_mp.protocol.log.entries import AT_QUORUM, FIRST_SEQ, TERM
+from dynomite_mp.protocol.log.messages import Role, role_of
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.replication.datacenters.origins import overlaps
-from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.entry_log import TERMS_KEPT, UNLIMITED
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
-from dynomite_mp.replication.moves.ports import MoveHost
+from dynomite_mp.replication.moves.ports import Commits, MoveHost
 from dynomite_mp.replication.moves.ranges import Ranges, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
 
@@ -45,6 +50,31 @@ def emptied_shards(cluster_map: ClusterMap, reports: Mapping[str, Report | None]
         return any((report := reports.get(layout.ids[one])) and shard.name in report.emptied for one in shard.members)
 
     return list(filter(is_emptied, shards))
+
+
+def full_name(shard: Shard) -> str:
+    return f"{datacenter_of(shard.members[0])}/{shard.name}"
+
+
+def returned_shards(cluster_map: ClusterMap, returned: Mapping[str, Commits]) -> dict[Shard, Commits]:
+    """See Stored.returned."""
+    shards = (shard for own in cluster_map.layout.shards.values() for shard in own) if returned else ()
+    return {shard: returned[full_name(shard)] for shard in shards if full_name(shard) in returned}
+
+
+def has_lost_pages(shard: Shard, commits: Commits, layout: Layout, reports: Mapping[str, Report | None]) -> bool:
+    """Return whether the shard's latest leader is missing one of those entries."""
+    histories = (one.histories.get(shard.name) for one in leaders_of(shard, layout, reports).values())
+    log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
+    ends = {term: following for (term, _), (_, following) in pairwise([*terms, (0, UNLIMITED)])}
+    # A log that starts anew from a datastore keeps its terms, and adds one that no election has given.
+    anew = max((first for term, first in terms if role_of(term) is not Role.LEADER), default=0)
+
+    def is_held(own_id: int, term: int, seq: int) -> bool:
+        is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]
+        return own_id == log_id and seq >= anew and (seq < ends.get(term, 0) or is_forgotten)
+
+    return bool(terms) and not all(is_held(*commit) for commit in commits)
 
 
 def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None], unsent: Ranges) -> Ranges | None:
@@ -78,6 +108,10 @@ class LastCopies:
     @property
     def is_done(self) -> bool:
         return self._cursor is None and not self._listed and self.sender.page is None
+
+    @property
+    def commits(self) -> Commits:
+        return [(log_id, term, seq) for (log_id, term), seq in self.sender.commits.items()]
 
     def read_page(self) -> Job[None]:
         store = self._store

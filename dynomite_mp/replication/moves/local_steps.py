@@ -25,14 +25,15 @@ from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.protocol.log.entries import RESERVED, START, Position
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.log.leader import Leader
+from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import is_configured
-from dynomite_mp.replication.moves import next_logs
+from dynomite_mp.replication.moves import last_copies, next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
-from dynomite_mp.replication.moves.last_copies import LastCopies, emptied_shards, served_ranges
+from dynomite_mp.replication.moves.last_copies import LastCopies, full_name, has_lost_pages, returned_shards
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
@@ -69,6 +70,7 @@ class LocalSteps:
         self._failures = 0
         self._trouble = ""
         self._now_ms = self._next_ms = self._exchange_ms = 0.0
+        self._noted_ms = 0  # the clock's last stored reading
         self._connection = 0  # of the log, when its datastore was last checked for leftovers
         self._cleaning: tuple[Datastore, int] | None = None  # with the cursor
         self._is_drained = False
@@ -107,7 +109,7 @@ class LocalSteps:
     # ---- events
 
     def on_map(self, before: ClusterMap, after: ClusterMap) -> None:
-        self._is_drained = self._is_frozen = False
+        self._is_drained, self._is_frozen, self._noted_ms = False, False, 0
         self._cleaning = self._returning = self._old_writes = None
         if not self._takes_part or before.next_generation != after.next_generation:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
@@ -263,6 +265,8 @@ class LocalSteps:
         is_idle = not self._host.has_requests() and (node is None or node.is_drained)
         self._is_drained |= is_idle or stored.id not in cluster_map.voters
         job, intake = self._transfer(last_positions(reports)), self._intake
+        if self._is_frozen:
+            self._note_clock(cluster_map)
         others = {name: one for name, one in reports.items() if name != stored.id}
         own = None if job is not None or agreed_positions(others) is None else self.report(reports)
         if intake is None or agreed_positions({**others, stored.id: own}) is None:
@@ -273,6 +277,19 @@ class LocalSteps:
             flushes = dict(item for one in (*reports.values(), own) if one for item in one.flushes.items())
             return self._prepare(intake, cluster_map, homes, flushes)
         return None
+
+    def _note_clock(self, paused: ClusterMap) -> None:
+        """Store the clock's highest reading for the new replicas. If it was ahead, keys have expired early, and neither
+        a frozen replica nor a finished copy deals with that."""
+        reading_ms = max(self._host.wall_us() // 1000, self._intake.clock_ms if self._intake else 0)
+        if reading_ms > self._noted_ms + CLOCK_NOTE_MS:
+            try:
+                for shard in paused.next_layout.shards_at(self._store.stored.id):
+                    disk = self._host.disk(shard.name)
+                    disk.note_clock(max(reading_ms, disk.noted_clock_ms))
+            except OSError as failure:
+                log.error("the clock's reading cannot be stored: %s; check the disk of data_dir", failure.strerror)
+            self._noted_ms = reading_ms
 
     def _prepare(self, intake: Intake, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
         """Prepare the new logs. A replica's connection that answers afterwards shows that the records are in the
@@ -289,17 +306,33 @@ class LocalSteps:
 
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
-        if not stored.awaits_others or (stored.held == EVERYTHING and self._cleaning is None):
+        if not stored.awaits_others or self._cleaning is None:
             return self._clean_page(cluster_map) if self._is_free else None
-        emptied = emptied_shards(cluster_map, reports, is_cache=self._limits.is_cache)
+        if not self._forget_lost_pages(cluster_map, reports):
+            return None
+        stored = self._store.stored
+        emptied = last_copies.emptied_shards(cluster_map, reports, is_cache=self._limits.is_cache)
         for shard in emptied if self._returning is None else ():
-            if ranges := common(shard.ranges, stored.given):
+            if ranges := common(shard.ranges, self._unsent(cluster_map)):
                 self._returning = LastCopies(self._host, shard, ranges, Sender(self._limits, self._send))
         if self._returning is not None:
             return self._return_keys(self._returning, cluster_map, reports)
         if self._last_copies(cluster_map, reports) == ():
-            self._store.save(replace(stored, awaits_others=False, given=()))
+            self._store.save(replace(stored, awaits_others=False, given=(), returned={}))
         return None
+
+    def _unsent(self, cluster_map: ClusterMap) -> Ranges:
+        stored = self._store.stored
+        return without(stored.given, union(*(one.ranges for one in returned_shards(cluster_map, stored.returned))))
+
+    def _forget_lost_pages(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> bool:
+        """Send the keys from the start if their shard has lost some again. Return False if that cannot be stored."""
+        stored, layout, copies = self._store.stored, cluster_map.layout, self._returning
+        if copies is not None and has_lost_pages(copies.shard, copies.commits, layout, reports):
+            self._returning = None
+        returned = returned_shards(cluster_map, stored.returned).items()
+        kept = {full_name(shard): own for shard, own in returned if not has_lost_pages(shard, own, layout, reports)}
+        return kept == stored.returned or self._store.save(replace(stored, returned=kept))
 
     def _return_keys(
         self, copies: LastCopies, cluster_map: ClusterMap, reports: Mapping[str, Report | None]
@@ -310,7 +343,8 @@ class LocalSteps:
             return None
         if not copies.is_done:
             return copies.read_page()
-        if self._store.save(replace(stored, given=without(stored.given, copies.ranges))):
+        returned = {**stored.returned, full_name(copies.shard): copies.commits}
+        if self._store.save(replace(stored, returned=returned)):
             log.warning("shard %s has its moved keys again; %d could not be merged", copies.shard.name, sender.dropped)
             self._returning = None
         return None
@@ -339,7 +373,8 @@ class LocalSteps:
     def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
         """Return the tokens of the leftovers that no complete shard has. None: that is not known yet."""
         stored = self._store.stored
-        served = served_ranges(cluster_map, reports, () if self._limits.is_cache else stored.given)
+        unsent = () if self._limits.is_cache else self._unsent(cluster_map)
+        served = last_copies.served_ranges(cluster_map, reports, unsent)
         return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
 
     def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
@@ -393,8 +428,11 @@ class LocalSteps:
         report = partial(report, is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
         report = partial(report, incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
         if stored.map is not None and (node := stored.map.layout.nodes.get(stored.id)):
-            leading = filter(serving_leader, replicas)
+            leading = {one: role for one in replicas if (role := serving_leader(one))}
             led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}
+            if stored.map.generation and not stored.map.target:
+                terms = ((one.copy, one.copy.log.last_terms(role.term)) for one, role in leading.items())
+                report = partial(report, histories={copy.name: (copy.ballot.log_id, own) for copy, own in terms})
             report = partial(report, led=led, emptied=[one.shard.name for one in replicas if one.copy.ballot.empty_at])
         if stored.old_writes:
             return report(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)

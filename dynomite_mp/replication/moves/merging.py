@@ -57,6 +57,8 @@ class Sender:
         self.page: Unmerged | None = None
         self.dropped = 0
         """The keys that no merge rule could take, or that the leader's datastore has refused."""
+        self.commits: dict[tuple[int, int], int] = {}
+        """The last entry with a page, by the id of its log and its term."""
         self._sent_ms, self._attempts = 0.0, 0
 
     def take(self, page: Unmerged) -> None:
@@ -72,12 +74,15 @@ class Sender:
     def on_merged(self, merged: Merged) -> None:
         if self.page is not None and self.page.number == merged.number:
             self.page, self.dropped = None, self.dropped + merged.dropped
+            log_id, term, seq = merged.commit
+            self.commits[log_id, term] = seq
 
 
 @dataclass(slots=True)
 class Waiting:
     number: int
     leader: Leader
+    copy: LocalCopy
     requests: set[tuple[int, int]]
     """The origin and the number of each that is not answered."""
     dropped: int = 0
@@ -104,7 +109,8 @@ class Merger:
         replica.source.retain(address, copy.log.first)
         if (known := self._waiting.get(address)) and (known.number, known.leader) == (page.number, leader):
             return
-        self._waiting[address] = Waiting(page.number, leader, {(origin, number) for origin, number, *_ in page.entries})
+        requested = {(origin, number) for origin, number, *_ in page.entries}
+        self._waiting[address] = Waiting(page.number, leader, copy, requested)
         for entry in page.entries:
             origin, *_ = entry
             node.other_origins[origin] = self._on_replies
@@ -119,7 +125,8 @@ class Merger:
                     waiting.dropped += len(unpack(reply)) if reply else 0
             if not waiting.requests:
                 del self._waiting[address]
-                self._send(address, Merged(waiting.number, waiting.dropped))
+                commit = waiting.copy.ballot.log_id, *waiting.copy.log.position_at(waiting.copy.commit)
+                self._send(address, Merged(waiting.number, waiting.dropped, commit))
 
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:

@@ -347,7 +347,8 @@ class Mover:
             return
         kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
         kept = replace(kept, data_store=stored.data_store, old_writes=stored.old_writes)
-        kept = replace(kept, given=stored.given if after.generation == before.generation else ())
+        if after.generation == before.generation:
+            kept = replace(kept, given=stored.given, returned=stored.returned)
         kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)

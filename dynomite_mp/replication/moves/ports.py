@@ -3,7 +3,7 @@
 import json
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from enum import IntEnum
 from typing import Final, Protocol, Self
 
@@ -19,6 +19,7 @@ log = logging.getLogger("dynomite_mp.io")
 FORMAT: Final = 2
 """Format 1 ends with `hashing`. A node fills in the later fields from its settings when it starts."""
 NO_EPOCH: Final[Epoch] = (0, "")
+Commits = list[tuple[int, int, int]]  # see Merged.commit
 
 
 class OldWritesStep(IntEnum):
@@ -59,8 +60,10 @@ class Stored:
     datastore_address: str = ""
     """The address under `servers` at which it has stored keys."""
     given: Ranges = ()
-    """While it awaits the others: the tokens that it has served until the switch, and has not sent again since."""
+    """While it awaits the others: the tokens that it has served until the switch."""
     old_writes: OldWritesStep = OldWritesStep.NONE
+    returned: dict[str, Commits] = field(default_factory=dict)
+    """The shards that have those keys again, by their full name, each with the entries that show it."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -82,6 +85,7 @@ class Stored:
                 fields.get("has_local_tags", False), fields.get("datastore_address", ""),
                 union((first, last) for first, last in fields.get("given", ())),
                 OldWritesStep(fields.get("old_writes", 0)),
+                {name: list(map(tuple, own)) for name, own in dict(fields.get("returned", ())).items()},
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

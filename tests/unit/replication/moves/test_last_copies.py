@@ -142,3 +142,25 @@ def test_the_keys_return_if_the_other_datacenter_has_started_empty_too():
         start()
     assert world.run(30, world.is_settled), described(world)
     assert (keys_at(new), keys_at(remote), world.misplaced()) == (KEYS, KEYS, [])
+
+
+@pytest.mark.parametrize("is_sent", [False, True], ids=["during the scan", "after it"])
+@pytest.mark.parametrize("fault", ["new_machine", "store_empty", "power"])
+def test_a_new_owner_that_loses_the_keys_again_gets_all_of_them(fault, is_sent, monkeypatch):
+    monkeypatch.setattr(last_copies, "PAGE_KEYS", 2)
+    world, old, new = switching(remove=["n0:1"])
+    FAULTS["new_machine"](world, new)()
+    assert world.run(10, lambda: keys_at(new), every_us=0)
+    before = new.store.snapshot(), new.files()
+    assert world.run(10, lambda: len(keys_at(new)) >= (len(KEYS) if is_sent else 10), every_us=0)
+    world.run(2 if is_sent else 0)
+    if fault == "power":
+        new.kill()
+        (new.store.keys, new.disks), new.has_crashed = before, True
+        new.start()
+    else:
+        FAULTS[fault](world, new)()
+    world.run(10)
+    assert keys_at(old) == KEYS
+    accept_loss(world)
+    assert values_of(world) == dict.fromkeys(KEYS, b"7")

@@ -1,6 +1,12 @@
-"""One datacenter is restored, and some or all shards of the other one have lost their keys. In the simulator."""
+"""Recovery between datacenters of unequal shapes, in the simulator."""
 
-from tests.sim.log.runs import ask
+from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.workers.io.log.report import recovery_rows
+from tests.sim.log.datacenters import settled
+from tests.sim.log.runs import ask, started
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import isolate, write
 from tests.unit.replication.log.test_restored_datacenters import (
     NUMBERS,
     apart,
@@ -45,3 +51,20 @@ def test_writes_from_before_it_learns_the_map_reach_the_other_shards_of_a_restor
         for replica in machine.node.replicas.values():
             machine.happen(machine.life, replica.accept_loss)
     assert settle(world).items() >= expected(count=b"1").items()
+
+
+def test_one_choice_settles_an_overflow_with_all_shards_of_the_chosen_datacenter():
+    world = started(0, 1, 1, Limits(log_bytes=2000, recent_bytes=500), remote=[(1, 2)])
+    one, other, _ = world.machines.values()
+    settled(world)
+    heal = isolate(one)
+    for machine in (one, other):
+        write(machine, *(f"SET {machine.datacenter}:{number} v" for number in range(250)))
+    world.run(8)
+    heal()
+    world.run(8)
+    assert recovery_rows(one.node)
+    one.happen(one._life, one.node.decide, Decide(leader=other.member))
+    settled(world)
+    assert [stored(one, f"dc2:{number}") for number in range(250)] == [b"v"] * 250
+    assert [stored(one, f"dc1:{number}") for number in range(20)] == [None] * 20
