@@ -480,9 +480,7 @@ class CatchUp:
             self._searched |= {own.search} if own.search else set()
             origins |= own.result(positions, self._copy.origins)
             log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
-        # Some keys without a position have no source, or a third datacenter may have the writes that are given up.
-        if (is_first and own.is_partial) or (mode is Mode.REPLACES and (is_first or is_last)):
-            origins |= positions.new_base()
+        origins |= own.bases(positions, is_first=is_first, is_last=is_last)
         return page._replace(is_last=is_last, sent=None if page.has_history else own.sent)
 
     def finish(self) -> None:

@@ -40,7 +40,8 @@ class Slot(IntEnum):
     RANGE = 4  # of an origin and a place: the position of the keys of that place; without them, 1 if there is any
     FLOOR = 5  # of an origin: the shard has copied the writes up to here, and does not know their keys;
     # of an origin and a place: see floors.py
-    FILL = 6  # odd while the shard has only a part of the keys
+    FILL = 6  # odd while the shard has only a part of the keys;
+    # of a place: it has replaced its part of the keys that had no position, and other parts have stayed
     PAGE = 7  # of an origin: the clock of its last page of a catch-up; of an origin and 1: that page's number
     LEFT = 8  # of an origin: the last of those two clocks, when the shard noticed that the origin had gone
     NOTICE = 9  # the number of the entry of the last such occasion; of an origin: the last one that was heeded

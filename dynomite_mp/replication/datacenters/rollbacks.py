@@ -13,7 +13,8 @@ After an unclean election, the shard expects a rollback, and takes its new origi
 from collections.abc import Iterable, Mapping
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import EXPECT, KEYS, KIND, SEQ, SOURCE, WANTED, WRITES
+from dynomite_mp.protocol.log.entries import EXPECT, KEYS, KIND, SEQ, SEQ_BITS, SOURCE, WANTED, WRITES
+from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -59,7 +60,11 @@ def renew_origin(copy: LocalCopy, positions: Positions, *, has_replicas: bool) -
     # A sole replica commits each entry that it logs. A key that has expired early would be sent as a deletion.
     if has_replicas and not copy.may_miss_keys:
         yield from _mark_uncommitted(copy, last)
-    copy.origins = copy.origins_with((positions.renewed(last),))
+    former, (term, seq) = positions.origin, copy.ahead
+    origins = positions.renewed(last)
+    if former in origins and copy.contents is Contents.AHEAD and seq == last + 1 and not copy.ballot.unmerged_from:
+        origins[former] = term << SEQ_BITS | seq  # only the log has lost that entry; a catch-up would repeat its writes
+    copy.origins = copy.origins_with((origins,))
 
 
 def _last_numbered(copy: LocalCopy) -> int:

@@ -109,6 +109,13 @@ class Round:
         origins = {origin: 0, **(self.notices if is_last else {})}
         return Page(source.remote.place, origin, values, self.mode, {}, True, False, origins, is_last=is_last)
 
+    def bases(self, positions: Positions, *, is_first: bool, is_last: bool) -> dict[int, int]:
+        """Return the origins of a page after which the other datacenters must scan all keys."""
+        if is_first and self.is_partial:
+            return positions.new_base() | {slot(Slot.FILL, one.remote.place): 1 for one, _ in self.sources}
+        gives_up = self.mode is Mode.REPLACES and (is_first or is_last)  # a third datacenter may have those writes
+        return positions.new_base() if gives_up else {}
+
     def result(self, positions: Positions, stored: Mapping[int, int]) -> dict[int, int]:
         """Return the origins of the last page. `stored` are those before it."""
         if self.logged:

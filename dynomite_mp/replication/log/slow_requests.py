@@ -5,7 +5,7 @@ and the leader would then send no heartbeat.
 """
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, KEYS, KIND, RELOAD
+from dynomite_mp.protocol.log.entries import AT_ONE, COMMAND, KEYS, KIND, MODIFY, RELOAD, Write
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.batch import Batch
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
@@ -36,12 +36,17 @@ def log_results(env: Environment, copy: LocalCopy, batch: Batch) -> Job[None]:
     datastore, later = copy.datastore, set[bytes]()
     env.note_large(batch.size_bytes)
     for work, (*_, source) in zip(reversed(batch.works), reversed(batch.heads), strict=True):
-        keys = [key for write in work.writes for key in write[KEYS]]
-        command = work.writes[0][COMMAND] if len(work.writes) == 1 and source <= AT_ONE else b""
-        if command and env.commands.may_hang(command):
-            parts = datastore.by_key(work.writes[0])
-            if later.isdisjoint([ALL_KEYS, *keys]) and keys and all(part[KIND] == RELOAD for part in parts):
-                written = [key for part in parts for key in part[KEYS]]
-                work.writes = yield from datastore.values(written, False, env.wall_ms())
-                yield from datastore.verify()
-        later.update(keys if all(write[KEYS] for write in work.writes) else [ALL_KEYS])
+        writes: list[list[Write]] = []  # a pipeline or a transaction is one work
+        is_replaced = False
+        for write in reversed(list(work.writes)):
+            writes.append([write])
+            is_last = source <= AT_ONE and write[KEYS] and later.isdisjoint([ALL_KEYS, *write[KEYS]])
+            if is_last and write[KIND] == MODIFY and env.commands.may_hang(write[COMMAND]):
+                parts = datastore.by_key(write)
+                if all(part[KIND] == RELOAD for part in parts):
+                    written = [key for part in parts for key in part[KEYS]]
+                    writes[-1], is_replaced = (yield from datastore.values(written, False, env.wall_ms())), True
+                    yield from datastore.verify()
+            later.update(write[KEYS] or [ALL_KEYS])
+        if is_replaced:
+            work.writes = [write for own in reversed(writes) for write in own]

@@ -359,7 +359,7 @@ class LocalSteps:
         if self._old_writes is None and node and (former := self.former_shards(cluster_map, stored.id)):
             if not self._is_free or any(replica.shard.name in former for replica in self._replicas):
                 return None
-            self._old_writes = OldWrites(self._host, cluster_map, node, former, Sender(self._limits, self._send))
+            self._old_writes = OldWrites(self._host, cluster_map, node.dc, former, Sender(self._limits, self._send))
         writes = self._old_writes
         if writes is not None and stored.old_writes is OldWritesStep.COLLECT:
             return collect(writes) if self._is_free else None

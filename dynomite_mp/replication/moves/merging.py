@@ -6,13 +6,14 @@
 The sender repeats a page until it is answered. The leader merges each request once, by its origin and number.
 """
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from statistics import median_high
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
-from dynomite_mp.protocol.log.entries import WRITES, unpack
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, WRITES, unpack
 from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.records import Request
@@ -24,6 +25,8 @@ from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import Layout, MapNode
 from dynomite_mp.replication.moves.ports import MoveHost
+
+log = logging.getLogger("dynomite_mp.io")
 
 AGAIN_MOST: Final = 16  # silences between two attempts
 
@@ -80,12 +83,12 @@ class Sender:
 
 @dataclass(slots=True)
 class Waiting:
-    number: int
+    page: Unmerged
     leader: Leader
     copy: LocalCopy
     requests: set[tuple[int, int]]
     """The origin and the number of each that is not answered."""
-    dropped: int = 0
+    dropped: set[bytes] = field(default_factory=set)
 
 
 class Merger:
@@ -107,10 +110,10 @@ class Merger:
             return
         copy = replica.copy
         replica.source.retain(address, copy.log.first)
-        if (known := self._waiting.get(address)) and (known.number, known.leader) == (page.number, leader):
+        if (known := self._waiting.get(address)) and (known.page.number, known.leader) == (page.number, leader):
             return
         requested = {(origin, number) for origin, number, *_ in page.entries}
-        self._waiting[address] = Waiting(page.number, leader, copy, requested)
+        self._waiting[address] = Waiting(page, leader, copy, requested)
         for entry in page.entries:
             origin, *_ = entry
             node.other_origins[origin] = self._on_replies
@@ -122,11 +125,24 @@ class Merger:
             for number, reply in message.replies:
                 if (message.origin, number) in waiting.requests:
                     waiting.requests.remove((message.origin, number))
-                    waiting.dropped += len(unpack(reply)) if reply else 0
+                    waiting.dropped.update(unpack(reply) if reply else ())
             if not waiting.requests:
                 del self._waiting[address]
-                commit = waiting.copy.ballot.log_id, *waiting.copy.log.position_at(waiting.copy.commit)
-                self._send(address, Merged(waiting.number, waiting.dropped, commit))
+                self._finish(address, waiting)
+
+    def _finish(self, address: str, waiting: Waiting) -> None:
+        """Set aside the clients' writes that could not be merged. If that fails, the sender repeats the page."""
+        page, copy, node = waiting.page, waiting.copy, self._host.log
+        writes = (write for _, _, operations, _ in page.entries for one in operations for write in one[WRITES])
+        dropped = [write for write in writes if write[COMMAND] and not waiting.dropped.isdisjoint(write[KEYS])]
+        try:
+            if dropped and node is not None and not page.are_older:
+                node.set_aside(dropped, are_conflicts=True)
+        except OSError as failure:
+            log.error("writes that cannot be merged cannot be saved: %s; check the disk of data_dir", failure.strerror)
+            return
+        commit = copy.ballot.log_id, *copy.log.position_at(copy.commit)
+        self._send(address, Merged(page.number, len(waiting.dropped), commit))
 
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:

@@ -19,7 +19,7 @@ Invariants:
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import blake2b
-from typing import Final
+from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import (
@@ -44,22 +44,32 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Disk, Records
+from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
-from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.answers import is_exact
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
+from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
 
 log = logging.getLogger("dynomite_mp.io")
 
 PAGE_BYTES: Final = 128 << 10
 ROWS_AT_ONCE: Final = 100
+
+
+class Part(NamedTuple):
+    """A shard, and the tokens whose writes it gets."""
+
+    shard: Shard
+    ranges: Ranges
 
 
 def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
@@ -82,6 +92,13 @@ def _with_other_keys(cluster_map: ClusterMap, own: str, reports: Mapping[str, Re
     layout = cluster_map.layout
     led = ((shard, leaders_of(shard, layout, reports).values()) for shard in layout.shards[own])
     return [shard for shard, all_ in led if any(one.led[shard.name] == Holding.OTHER_KEYS for one in all_)]
+
+
+def _sources_of(cluster_map: ClusterMap, replica: Replica) -> list[Part]:
+    """Return the remote shards that have replaced a part of such a shard's keys."""
+    remote = (RemoteShard(name, one) for name, shards in cluster_map.layout.shards.items() for one in shards)
+    sources = (one.shard for one in remote if slot(Slot.FILL, one.place) in replica.copy.origins)
+    return [Part(shard, common(shard.ranges, replica.shard.ranges)) for shard in sources]
 
 
 def _origin_of(*names: object) -> int:
@@ -110,12 +127,12 @@ class OldWrites:
     """`former` are the names of the shards whose files the node has from the old generation."""
 
     def __init__(
-        self, host: MoveHost, cluster_map: ClusterMap, node: MapNode, former: Sequence[str], sender: Sender
+        self, host: MoveHost, cluster_map: ClusterMap, datacenter: str, former: Sequence[str], sender: Sender
     ) -> None:
         self.sender = sender
         self._host = host
         self._map = cluster_map
-        self._datacenter, self._member = node.dc, cluster_map.layout.members[node.id]
+        self._datacenter = datacenter
         self._former = former
         self._merges = len(cluster_map.layout.shards) > 1 and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
@@ -124,8 +141,7 @@ class OldWrites:
         self._has_position = self._has_gap = self._has_merged = False
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
-        self._shards: list[Shard] | None = None  # those that have yet to get the file
-        self._unsent: Ranges = ()  # the tokens whose shards may have the writes already
+        self._shards: list[Part] | None = None  # those that have yet to get the file
         self._doubtful = EVERYTHING  # the tokens whose writes are set aside
         self._next = 0  # of its records
 
@@ -268,9 +284,9 @@ class OldWrites:
             if self._next > file.last:
                 self._shards, self._next = self._shards[1:], 0
             else:
-                self._read_page(self._shards[0])
+                self._read_page(*self._shards[0])
         if self._shards:
-            self.sender.send(now_ms, list(leaders_of(self._shards[0], layout, reports)))
+            self.sender.send(now_ms, list(leaders_of(self._shards[0].shard, layout, reports)))
         return not self._shards and (not self._doubtful or self._set_aside_page())
 
     def _choose_shards(self, reports: Mapping[str, Report | None]) -> bool:
@@ -278,12 +294,17 @@ class OldWrites:
         other nodes' keys can have them only from another rack."""
         layout, own = self._map.layout, self._datacenter
         receiver = receiver_of(self._map, own, reports)
-        if receiver is None:
+        if receiver is None or self._host.log is None:
             return False
-        kept = _with_other_keys(self._map, own, reports)
-        self._unsent = union(*(one.ranges for one in kept if len(one.members) > 1 or self._member in one.members))
-        self._doubtful = without(self._unsent, union(*(one.ranges for one in kept if self._member in one.members)))
-        self._shards = [shard for shard in layout.shards[receiver] if without(shard.ranges, self._unsent)]
+        kept, replicas = _with_other_keys(self._map, own, reports), self._host.log.replicas
+        held = [replicas[one.name] for one in kept if one.name in replicas]
+        if not all(map(is_exact, held)):
+            return False
+        self._doubtful = union(*(one.ranges for one in kept if len(one.members) > 1 and one.name not in replicas))
+        unsent = union(self._doubtful, *(one.shard.ranges for one in held))
+        parts = [Part(shard, without(shard.ranges, unsent)) for shard in layout.shards[receiver]]
+        parts += [part for one in held for part in _sources_of(self._map, one)]
+        self._shards = [part for part in parts if part.ranges]
         return True
 
     def _set_aside_page(self) -> bool:
@@ -298,8 +319,8 @@ class OldWrites:
             self._next += len(records)
         return self._next > self._file.last
 
-    def _read_page(self, shard: Shard) -> None:
-        records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(without(shard.ranges, self._unsent))
+    def _read_page(self, shard: Shard, ranges: Ranges) -> None:
+        records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(ranges)
         self._next += len(records)
         entries: list[UnmergedEntry] = []
         for origin, number, operations, present in map(unpack, records):

@@ -47,6 +47,7 @@ class Ledger:
         self._strings = []  # facts about keys that may be renamed or deleted next
         self._written = set()
         self._refused = set()
+        self.inexact = set()  # the tags of transactions that a merge may have split
 
     def next_write(self, kind=None):
         """Return a request, and the function that takes its outcome."""
@@ -116,7 +117,8 @@ class Ledger:
         """`is_exact`: no write may have been applied twice or in part."""
         found, values = [], self._final_values()
         for key, value in values.items():
-            if key.endswith(b"}n") and is_exact and int(value) != len(values.get(key[:-1] + b"a", ())):
+            is_atomic = is_exact and key[:3] not in self.inexact
+            if key.endswith(b"}n") and is_atomic and int(value) != len(values.get(key[:-1] + b"a", ())):
                 found.append(f"{key!r} is {value!r}, which is not the number of its transactions")
             if key.startswith(RESERVED) or key.endswith(b"}n"):
                 continue
@@ -125,7 +127,7 @@ class Ledger:
                 found.append(f"{key!r} has {wrong[0]!r:.60}, which was refused or never written")
             if is_exact and max(elements.values()) > 1:
                 found.append(f"{key!r} has {elements.most_common(1)[0]}")
-            if is_exact and key.endswith(b"}a") and value != values.get(key[:-1] + b"b"):
+            if is_atomic and key.endswith(b"}a") and value != values.get(key[:-1] + b"b"):
                 found.append(f"{key!r} has only a part of a transaction")
         return found
 

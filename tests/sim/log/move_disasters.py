@@ -16,7 +16,7 @@ from dynomite_mp.replication.moves.status import status_of
 
 from . import disasters, outages, runs
 from .disasters import DAMAGES, KEPT, Disaster
-from .ledger import Ledger, is_whole
+from .ledger import LISTS, Ledger, is_whole
 from .move_runs import STATES
 from .moves import MovingWorld, described
 
@@ -36,6 +36,7 @@ DATACENTERS = {
     ((3, 1), (2, 1)): 1,
 }
 """Clusters of several datacenters, with their share of the seeds. A run's time grows with the square of its nodes."""
+LIST_KEYS = [b"{%d}%b" % (number, end) for number in range(LISTS) for end in (b"", b"a", b"b")]
 RATES = (0, 50_000, 200_000)
 FAULTS = (*disasters.LINKS, *DAMAGES, "clock", "rotten_entry", "interrupted_sync", "poison", "lost_for_good")
 
@@ -80,6 +81,32 @@ class MovingLedger(Ledger):
                 return not any(owns(fact.key) and fact.holds_in(one) for name in names for owns, one in held[name])
 
             self.excuse(is_unheld)
+
+    def owners_of(self, key):
+        world = self._world
+        shards = (one for own in world.map.layout.shards.values() for one in own if world.keys_in(one)(key))
+        return [machine for shard in shards for machine in world.replicas_of(shard)]
+
+    def _taker(self, facts, value=None, **options):
+        def take_and_compare(outcome, reply):
+            take(outcome, reply)
+            self._excuse_concurrent(value)
+
+        take = super()._taker(facts, value, **options)
+        return take_and_compare
+
+    def _excuse_concurrent(self, element):
+        """A failover or a restore lets two datacenters write a list. If a log overflows, the manual gives up one side.
+
+        A write is concurrent if its datacenter is missing an element that another one, or a former owner, still has."""
+        stores = {one: one.store.keys.values for one in self._world.machines.values()}
+        for key in (key for key in LIST_KEYS if any(element in values.get(key, ()) for values in stores.values())):
+            owners = {machine: machine.datacenter for machine in self.owners_of(key)}
+            sides = [(owners.get(machine), set(values.get(key, ()))) for machine, values in stores.items()]
+            own = [(name, held) for name, held in sides if element in held]
+            if any(name != other and theirs - held for name, held in own for other, theirs in sides):
+                self.inexact.add(key[:3])
+                self.excuse(lambda one, key=key: key in (one.key, one.witness and one.witness.key))
 
     def _final_values(self):
         self._world.shards = self._world.map.layout.shards["dc1"]
@@ -145,19 +172,27 @@ class MovingDisaster(Disaster):
         machine.happen(machine.life, lambda: machine.node and [call(one) for one in machine.node.replicas.values()])
 
     def _next_write(self, machine):
-        """A machine on another disk may take writes before it learns the map. The manual lists two losses of those:
-        all at a removed node, and one side's writes of a key that both have written, since the logs overflow."""
+        """The manual lists the loss of the writes at a removed node that has returned on another disk."""
 
         def take_by_map(outcome, reply):
-            count, own, current = len(self.ledger.facts), machine.stored.map, self.world.map
+            count = len(self.ledger.facts)
             take(outcome, reply)
-            if machine.address in self._restored and (own.version if own else 0) < current.version:
-                is_removed = machine not in self.world.members
-                keys = {one.key for one in self.ledger.facts[count:] if is_removed or not one.is_written_once}
-                self.ledger.excuse(lambda fact: fact.key in keys)
+            new = self.ledger.facts[count:]
+            if machine.address in self._restored and machine not in self.world.members:
+                self.ledger.excuse(lambda fact: fact in new)
+            if is_unordered:
+                self.ledger.excuse(lambda fact: fact in new and fact.value is None)
 
+        old = list(self.ledger.facts)
         request, take = self.ledger.next_write()
+        # After a wrong clock, a deletion can lose to a concurrent write, which its datacenter was still missing.
+        deleted = [fact for fact in old if fact not in self.ledger.facts] if len(old) > len(self.ledger.facts) else ()
+        deleted = deleted if "clock" in self.faults else ()
+        is_unordered = any(not fact.holds_in(one.store.keys.values) for fact in deleted for one in self._owners(fact))
         return request, take_by_map
+
+    def _owners(self, fact):
+        return [one for one in self.ledger.owners_of(fact.key) if one.datacenter == "dc1"]
 
     def _watch(self):
         """No client writes the kept keys. So while the cluster must have them, no owner may delete one."""

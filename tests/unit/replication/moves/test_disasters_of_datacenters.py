@@ -9,6 +9,9 @@ SEEDS = {
     "an unfinished fill meets keys from before a log": 415,
     "the successor of an interim leader doubts its clock too": 777,
     "a datastore returns to a state from before the cleanup": 914,
+    "only the log has lost an entry that another datacenter has": 1430,
+    "a remote shard has replaced a part of a restored one's keys": 1433,
+    "a slow command is part of a pipeline": 2004,
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
 }
