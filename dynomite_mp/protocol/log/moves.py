@@ -143,6 +143,8 @@ class Pulled(NamedTuple):
     """The replica's clock, by which its datastore has expired keys."""
     is_void: bool = False
     """The scan cannot go on. There is no position then."""
+    log_id: int = 0
+    """A shard that has lost all its disks begins another log, which uses the same positions again."""
 
     @property
     def seq(self) -> int:

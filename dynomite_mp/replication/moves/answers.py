@@ -101,6 +101,7 @@ class Answers:
             self._send(address, Declined(pull.number, objection))
         elif pulled := (yield from self._read(address, replica, pull)):
             pulled = pulled._replace(connection=connection(), clock_ms=self._host.wall_us() // 1000)
+            pulled = pulled._replace(log_id=replica.copy.ballot.log_id)
             if pull.scan:
                 yield from replica.source.send_in_parts(pulled, send)
             else:

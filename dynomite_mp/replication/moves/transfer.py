@@ -55,7 +55,7 @@ class Transfer:
         self._old_links = 0
         self._scan = scan
         self._cursor: int | None = 0
-        self._connection = 0
+        self._connection = self._log_id = 0
         self._limits = PAGE_LIMITS[is_limited]
 
     @property
@@ -108,9 +108,9 @@ class Transfer:
         """Apply the answer to a pull. Raise Interrupted."""
         if pulled.is_void or (self._cursor and pulled.position and pulled.connection != self._connection):
             raise Interrupted("its source has restarted or synced")
-        if pulled.position is None:
+        if pulled.position is None or self._log_id not in (0, pulled.log_id):
             raise Interrupted("the log of its source does not continue where the copy is")
-        self._connection = pulled.connection
+        self._connection, self._log_id = pulled.connection, pulled.log_id
         if entries := [entry for packed in pulled.entries if (entry := self._own_part(store, entry_of(packed)))]:
             self._linked += linked_keys(entries)
             applied = yield from store.apply(entries, self.dirty, record, self.is_scanning)

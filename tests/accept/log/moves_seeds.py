@@ -4,6 +4,7 @@ make accept TOPIC=moves_seeds ARGS="--first 17 --seeds 1"
 
 With `--losses`, a cluster of two racks or two datacenters loses a machine for good. 96 seeds cover all cases.
 With `--disasters`, any number of nodes in up to three datacenters fail, and the logs overflow.
+`--datacenters` is the same with two or three datacenters in every seed. Most are small, so it is four times as fast.
 """
 
 import argparse
@@ -27,6 +28,7 @@ RUNS: dict[str, Callable[[int], Any]] = {
     "faults": lambda seed: Run(plan_of(seed), seed),
     "losses": lambda seed: Loss(*loss_of(seed), seed),
     "disasters": MovingDisaster,
+    "datacenters": partial(MovingDisaster, has_remote=True),
 }
 
 
@@ -38,7 +40,7 @@ def outcome_of(seed: int, *, kind: str) -> tuple[bool, list[str]]:
         run.go()
     except Exception:  # an invariant of the product, or a change that does not end
         run.problems.append(traceback.format_exc(-3))
-    events = run.events if kind == "disasters" else [str((loss_of if kind == "losses" else plan_of)(seed))]
+    events = run.events if isinstance(run, MovingDisaster) else [str((loss_of if kind == "losses" else plan_of)(seed))]
     return run.has_struck, [*run.problems[:SHOWN], *events] if run.problems else []
 
 
@@ -50,6 +52,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--losses", action="store_const", dest="kind", const="losses", default="faults")
     parser.add_argument("--disasters", action="store_const", dest="kind", const="disasters")
+    parser.add_argument("--datacenters", action="store_const", dest="kind", const="datacenters")
     options = parser.parse_args(list(argv))
     seeds, failed, struck = range(options.first, options.first + options.seeds), [], 0
     with ProcessPoolExecutor(options.jobs) as pool:

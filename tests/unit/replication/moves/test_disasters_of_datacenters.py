@@ -12,6 +12,7 @@ SEEDS = {
     "only the log has lost an entry that another datacenter has": 1430,
     "a remote shard has replaced a part of a restored one's keys": 1433,
     "a slow command is part of a pipeline": 2004,
+    "the source of a finished copy begins another log": 2037,
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
 }
