@@ -9,7 +9,7 @@ from dynomite_mp.metrics.survey import Survey
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
 BEFORE_SWITCH: Final = "the change, unless its switch may have been decided, and the writes that only those nodes have"
 AFTER_SWITCH: Final = "the writes that only those nodes have"
-LAST_COPIES: Final = "the former owners' copies of the moved keys, which a shard that started empty has got back"
+LAST_COPIES: Final = "the former owners' copies of the moved keys; only a shard that started empty has got those back"
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:

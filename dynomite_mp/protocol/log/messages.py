@@ -295,6 +295,8 @@ class LogInfo(NamedTuple):
     known_after: int | None = None
     """The leader knows the keys of all writes behind this entry."""
     has_lost_writes: bool = False
+    empty_at: int = 0
+    """That of the leader's ballot."""
 
 
 class Append(NamedTuple):

@@ -66,9 +66,9 @@ class Report(NamedTuple):
     has_last_copies: bool = False
     """It keeps moved keys, because their new shard is lost or incomplete."""
     returns_keys: bool = False
-    """It is sending those keys to their shard, or will when that has started empty."""
-    emptied: Sequence[str] = ()
-    """The shards that have started empty at this node, although a switch had given them keys."""
+    """No replica is known to have some of the keys that it has given away. It sends them when their shard runs."""
+    switched: dict[str, Sequence[tuple[int, int]]] = {}
+    """For each of its replicas that does not have all keys of the switch: the tokens of those that it has."""
     led: dict[str, int] = {}
     """The Holding of each shard that it leads and serves."""
     clock_us: int = 0
@@ -228,6 +228,8 @@ class Facts(NamedTuple):
     """The first one that the node serves and its datastore is missing; 0: none."""
     databases: Sequence[tuple[int, int]] = ()
     """The token and the number of keys of each database from 1 up."""
+    only_copies: Sequence[str] = ()
+    """The addresses of the former owners that may have the only copies of moved keys."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

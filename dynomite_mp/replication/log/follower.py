@@ -233,6 +233,9 @@ class Follower:
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
             return adopt(copy, log_info.terms)
         fork = copy.log.common(log_info.terms, log_info.last)
+        if log_info.empty_at not in (0, copy.ballot.empty_at):  # the former owners ask whichever replica leads later
+            has_lost_writes = log_info.has_lost_writes or copy.ballot.has_lost_writes
+            copy.promise(empty_at=log_info.empty_at, has_lost_writes=has_lost_writes)
         if drops_commits(copy, log_info, fork) and not self._env.limits.is_cache:
             copy.promise(has_lost_writes=True)
         self._has_skipped |= self._hand_over is not None and self._hand_over.has_skipped

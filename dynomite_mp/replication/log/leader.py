@@ -319,11 +319,11 @@ class Leader:
             known = self._followers[member]
             self._followers[member] = Progress(current_ms=known.current_ms, applied=known.applied)
             self._drop([member])
-            copy = self._copy
-            bounds = copy.log.terms, copy.log.first, copy.log.last
-            log_info = LogInfo(self.term, *bounds, number, copy.ballot.base, copy.log.known_after)
+            entries, ballot = self._copy.log, self._copy.ballot
+            bounds, losses = (entries.terms, entries.first, entries.last), (ballot.has_lost_writes, ballot.empty_at)
+            log_info = LogInfo(self.term, *bounds, number, ballot.base, entries.known_after, *losses)
             self._env.bulk.cancel(member, (self._name, ENTRIES))
-            self._env.send(member, self._name, log_info._replace(has_lost_writes=copy.ballot.has_lost_writes))
+            self._env.send(member, self._name, log_info)
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:

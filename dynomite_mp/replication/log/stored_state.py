@@ -121,8 +121,8 @@ class Ballot:
     may_have_evicted: bool = False
     """Its datastore has had a policy that evicts, and it has not reloaded its keys since."""
     empty_at: int = 0
-    """It was elected when all replicas had lost the keys of a topology change, and its log began empty behind this
-    entry; 0: never."""
+    """It or its leader was elected when all replicas had lost the keys of a topology change, and the log began empty
+    behind this entry; 0: never."""
     has_other_datastore: bool = False
     """`servers` has changed, and the new datastore has not yet had all that the replica has acknowledged."""
     empty_epoch: int = 0

@@ -5,90 +5,104 @@ With several datacenters, it does that only if none has the keys of the switch. 
 The values count as older than every write of that shard. So its deletions hold, and its other writes are repeated on
 top of the values. The ranges of other shards are not read.
 
-Invariant: the keys count as sent only while the shard's log has the entries that have merged them.
+Invariants:
+- the copies of a token are deleted only while a node that can be heard shows that it has that token's keys;
+- the keys count as sent only while the shard's log has the entries that have merged them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import AT_QUORUM, FIRST_SEQ, TERM
 from dynomite_mp.protocol.log.messages import Role, role_of
-from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
-from dynomite_mp.replication.datacenters.origins import overlaps
+from dynomite_mp.protocol.log.moves import Report, Unmerged, UnmergedEntry
 from dynomite_mp.replication.log.entry_log import TERMS_KEPT, UNLIMITED
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
-from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
-from dynomite_mp.replication.moves.ports import Commits, MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges, union, without
+from dynomite_mp.replication.moves.ports import Commits, MoveHost, Stored
+from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
 
 PAGE_KEYS, PAGE_BYTES = 1000, 256 << 10
 EARLIEST_US: Final = 1
 
 
-def _has_other_keys(shard: Shard, layout: Layout, reports: Mapping[str, Report | None]) -> bool:
-    """Return whether it serves without the keys of the switch. With one datacenter, its ballot says that instead."""
-    holdings = {one.led[shard.name] for one in leaders_of(shard, layout, reports).values()}
-    return len(layout.shards) > 1 and holdings == {Holding.OTHER_KEYS}
-
-
-def emptied_shards(cluster_map: ClusterMap, reports: Mapping[str, Report | None], *, is_cache: bool) -> list[Shard]:
-    layout = cluster_map.layout
-    shards = [shard for own in layout.shards.values() for shard in own]
-
-    def is_no_source(shard: Shard) -> bool:
-        is_dead = all(layout.ids[one] in cluster_map.dead for one in shard.members)
-        return is_dead or _has_other_keys(shard, layout, reports)
-
-    def is_emptied(shard: Shard) -> bool:
-        if _has_other_keys(shard, layout, reports):
-            return not is_cache and all(is_no_source(one) for one in shards if overlaps(shard, one))
-        return any((report := reports.get(layout.ids[one])) and shard.name in report.emptied for one in shard.members)
-
-    return list(filter(is_emptied, shards))
-
-
 def full_name(shard: Shard) -> str:
     return f"{datacenter_of(shard.members[0])}/{shard.name}"
 
 
-def returned_shards(cluster_map: ClusterMap, returned: Mapping[str, Commits]) -> dict[Shard, Commits]:
-    """See Stored.returned."""
-    shards = (shard for own in cluster_map.layout.shards.values() for shard in own) if returned else ()
-    return {shard: returned[full_name(shard)] for shard in shards if full_name(shard) in returned}
+class Holders:
+    """What the reports of the nodes that can be heard show about the keys that a former owner has given away."""
 
+    def __init__(self, stored: Stored, reports: Mapping[str, Report | None], *, is_cache: bool) -> None:
+        assert stored.map is not None
+        self._map, self._layout, self._reports = stored.map, stored.map.layout, reports
+        self._given, self._returned = () if is_cache else stored.given, stored.returned
+        self._shards = [shard for own in self._layout.shards.values() for shard in own]
 
-def has_lost_pages(shard: Shard, commits: Commits, layout: Layout, reports: Mapping[str, Report | None]) -> bool:
-    """Return whether the shard's latest leader is missing one of those entries."""
-    histories = (one.histories.get(shard.name) for one in leaders_of(shard, layout, reports).values())
-    log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
-    ends = {term: following for (term, _), (_, following) in pairwise([*terms, (0, UNLIMITED)])}
-    # A log that starts anew from a datastore keeps its terms, and adds one that no election has given.
-    anew = max((first for term, first in terms if role_of(term) is not Role.LEADER), default=0)
+    def _of_replicas(self, shard: Shard) -> list[Report]:
+        return [report for one in shard.members if (report := self._reports.get(self._layout.ids[one]))]
 
-    def is_held(own_id: int, term: int, seq: int) -> bool:
-        is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]
-        return own_id == log_id and seq >= anew and (seq < ends.get(term, 0) or is_forgotten)
+    def _of_leaders(self, shard: Shard) -> list[Report]:
+        return list(leaders_of(shard, self._layout, self._reports).values())
 
-    return bool(terms) and not all(is_held(*commit) for commit in commits)
+    def _held(self, shard: Shard, reports: Sequence[Report]) -> Ranges:
+        """Return the tokens for which one of those replicas has the keys of the switch, or has got them again."""
+        if full_name(shard) in self._returned and self._of_leaders(shard):
+            return shard.ranges
+        return union(*(one.switched.get(shard.name, shard.ranges) for one in reports))
 
+    def kept_pages(self) -> dict[str, Commits]:
+        """Return Stored.returned without the shards that have lost some of those keys again."""
+        returned = ((shard, self._returned.get(full_name(shard))) for shard in self._shards if self._returned)
+        return {full_name(one): own for one, own in returned if own is not None and not self.has_lost(one, own)}
 
-def served_ranges(cluster_map: ClusterMap, reports: Mapping[str, Report | None], unsent: Ranges) -> Ranges | None:
-    """Return the tokens that a complete shard serves in some datacenter. None until all living members are in sync.
-    `unsent` are those whose keys this node could still send again."""
-    serving = {one: report for one, report in reports.items() if report is not None and report.is_serving}
-    if any(one not in serving and one not in cluster_map.dead for one in cluster_map.voters):
-        return None
-    layout, found = cluster_map.layout, []
-    for shard in (one for shards in layout.shards.values() for one in shards):
-        own = [serving[layout.ids[member]] for member in shard.members if layout.ids[member] in serving]
-        if own and not any(shard.name in report.incomplete for report in own):
-            found.append(without(shard.ranges, unsent if _has_other_keys(shard, layout, reports) else ()))
-    return union(*found)
+    def has_lost(self, shard: Shard, commits: Commits) -> bool:
+        """Return whether the shard's latest leader is missing one of those entries."""
+        histories = (one.histories.get(shard.name) for one in self._of_leaders(shard))
+        log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
+        ends = {term: following for (term, _), (_, following) in pairwise([*terms, (0, UNLIMITED)])}
+        # A log that starts anew from a datastore keeps its terms, and adds one that no election has given.
+        anew = max((first for term, first in terms if role_of(term) is not Role.LEADER), default=0)
+
+        def is_held(own_id: int, term: int, seq: int) -> bool:
+            is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]
+            return own_id == log_id and seq >= anew and (seq < ends.get(term, 0) or is_forgotten)
+
+        return bool(terms) and not all(is_held(*commit) for commit in commits)
+
+    @property
+    def are_only_copies(self) -> bool:
+        """Whether no replica is known to have some of those keys."""
+        return bool(without(self._given, union(*(self._held(one, self._of_replicas(one)) for one in self._shards))))
+
+    def next_receiver(self) -> tuple[Shard, Ranges] | None:
+        """Return a shard, and the tokens of the keys that it is to get again. A shard without a leader may have its
+        keys, unless all its replicas are declared lost."""
+        led, missing = [], self._given
+        for shard in self._shards:
+            if leaders := self._of_leaders(shard):
+                led, missing = [shard, *led], without(missing, self._held(shard, leaders))
+            elif not all(self._layout.ids[one] in self._map.dead for one in shard.members):
+                missing = without(missing, shard.ranges)
+        return next(((shard, ranges) for shard in led if (ranges := common(shard.ranges, missing))), None)
+
+    def served(self) -> Ranges | None:
+        """Return the tokens that a complete shard serves in some datacenter. None until all living members are in
+        sync."""
+        serving = {one for one, report in self._reports.items() if report is not None and report.is_serving}
+        if any(one not in serving and one not in self._map.dead for one in self._map.voters):
+            return None
+        found = []
+        for shard in self._shards:
+            own = [report for report in self._of_replicas(shard) if report.is_serving]
+            if own and not any(shard.name in report.incomplete for report in own):
+                held = self._held(shard, self._of_leaders(shard) or own)
+                found.append(without(shard.ranges, without(self._given, held)))
+        return union(*found)
 
 
 class LastCopies:

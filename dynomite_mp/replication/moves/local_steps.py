@@ -29,16 +29,16 @@ from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import is_configured
-from dynomite_mp.replication.moves import last_copies, next_logs
+from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
-from dynomite_mp.replication.moves.last_copies import LastCopies, full_name, has_lost_pages, returned_shards
+from dynomite_mp.replication.moves.last_copies import Holders, LastCopies, full_name
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep
-from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
+from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
 from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
@@ -221,7 +221,7 @@ class LocalSteps:
         outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
         if not outdated or self._takes_part or self._job is not None:  # a job relies on `held` until it ends
             return
-        stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True, given=())
+        stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True)
         if self._store.save(stored):
             self._cleaning = self._returning = None
             for copy in outdated:
@@ -308,31 +308,22 @@ class LocalSteps:
         stored = self._store.stored
         if not stored.awaits_others or self._cleaning is None:
             return self._clean_page(cluster_map) if self._is_free else None
-        if not self._forget_lost_pages(cluster_map, reports):
+        holders, copies = self._holders(reports), self._returning
+        if copies is not None and holders.has_lost(copies.shard, copies.commits):
+            self._returning = None
+        if (returned := holders.kept_pages()) != stored.returned:
+            self._store.save(replace(stored, returned=returned))
             return None
-        stored = self._store.stored
-        emptied = last_copies.emptied_shards(cluster_map, reports, is_cache=self._limits.is_cache)
-        for shard in emptied if self._returning is None else ():
-            if ranges := common(shard.ranges, self._unsent(cluster_map)):
-                self._returning = LastCopies(self._host, shard, ranges, Sender(self._limits, self._send))
+        if self._returning is None and (receiver := holders.next_receiver()):
+            self._returning = LastCopies(self._host, *receiver, Sender(self._limits, self._send))
         if self._returning is not None:
             return self._return_keys(self._returning, cluster_map, reports)
-        if self._last_copies(cluster_map, reports) == ():
+        if self._last_copies(cluster_map, holders) == ():
             self._store.save(replace(stored, awaits_others=False, given=(), returned={}))
         return None
 
-    def _unsent(self, cluster_map: ClusterMap) -> Ranges:
-        stored = self._store.stored
-        return without(stored.given, union(*(one.ranges for one in returned_shards(cluster_map, stored.returned))))
-
-    def _forget_lost_pages(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> bool:
-        """Send the keys from the start if their shard has lost some again. Return False if that cannot be stored."""
-        stored, layout, copies = self._store.stored, cluster_map.layout, self._returning
-        if copies is not None and has_lost_pages(copies.shard, copies.commits, layout, reports):
-            self._returning = None
-        returned = returned_shards(cluster_map, stored.returned).items()
-        kept = {full_name(shard): own for shard, own in returned if not has_lost_pages(shard, own, layout, reports)}
-        return kept == stored.returned or self._store.save(replace(stored, returned=kept))
+    def _holders(self, reports: Mapping[str, Report | None]) -> Holders:
+        return Holders(self._store.stored, reports, is_cache=self._limits.is_cache)
 
     def _return_keys(
         self, copies: LastCopies, cluster_map: ClusterMap, reports: Mapping[str, Report | None]
@@ -370,11 +361,9 @@ class LocalSteps:
             self._old_writes = None
         return None
 
-    def _last_copies(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges | None:
+    def _last_copies(self, cluster_map: ClusterMap, holders: Holders) -> Ranges | None:
         """Return the tokens of the leftovers that no complete shard has. None: that is not known yet."""
-        stored = self._store.stored
-        unsent = () if self._limits.is_cache else self._unsent(cluster_map)
-        served = last_copies.served_ranges(cluster_map, reports, unsent)
+        stored, served = self._store.stored, holders.served()
         return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
 
     def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
@@ -433,17 +422,19 @@ class LocalSteps:
             if stored.map.generation and not stored.map.target:
                 terms = ((one.copy, one.copy.log.last_terms(role.term)) for one, role in leading.items())
                 report = partial(report, histories={copy.name: (copy.ballot.log_id, own) for copy, own in terms})
-            report = partial(report, led=led, emptied=[one.shard.name for one in replicas if one.copy.ballot.empty_at])
+                held = ((one.shard, next_logs.switched_ranges(stored.map, one)) for one in replicas)
+                report = partial(report, switched={shard.name: own for shard, own in held if own is not None})
+            report = partial(report, led=led)
         if stored.old_writes:
             return report(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
         if stored.map is None or not self._takes_part:
             if self._returning is not None:
                 return report(waits_for=RETURNS_KEYS, has_last_copies=True, returns_keys=True)
-            if stored.map is not None and stored.awaits_others and self._last_copies(stored.map, reports):
-                layout = stored.map.layout
-                absent = (one for own in layout.shards.values() for one in own if not leaders_of(one, layout, reports))
-                returns_keys = any(common(shard.ranges, stored.given) for shard in absent)
-                return report(waits_for=LAST_COPIES, has_last_copies=True, returns_keys=returns_keys)
+            if stored.map is not None and stored.awaits_others:
+                holders = self._holders(reports)
+                report = partial(report, returns_keys=holders.are_only_copies)
+                if self._last_copies(stored.map, holders):
+                    return report(waits_for=LAST_COPIES, has_last_copies=True)
             return report(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = partial(report, is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)

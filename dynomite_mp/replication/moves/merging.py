@@ -14,7 +14,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
 from dynomite_mp.protocol.log.entries import COMMAND, KEYS, WRITES, unpack
-from dynomite_mp.protocol.log.messages import AT_MAJORITY, MERGE, VALUES, Replies, Requests
+from dynomite_mp.protocol.log.messages import AT_ANY, AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.log.leader import Leader
@@ -88,6 +88,7 @@ class Waiting:
     copy: LocalCopy
     requests: set[tuple[int, int]]
     """The origin and the number of each that is not answered."""
+    level: int
     dropped: set[bytes] = field(default_factory=set)
 
 
@@ -110,14 +111,18 @@ class Merger:
             return
         copy = replica.copy
         replica.source.retain(address, copy.log.first)
-        if (known := self._waiting.get(address)) and (known.page.number, known.leader) == (page.number, leader):
+        # The rest of a majority may be declared lost. The sender of older values notices if the log loses them.
+        living = len(replica.shard.members) - len(copy.ballot.decision.lost)
+        level = AT_ANY if page.are_older and living < replica.shard.majority else AT_MAJORITY
+        known = self._waiting.get(address)
+        if known and (known.page.number, known.leader, known.level) == (page.number, leader, level):
             return
         requested = {(origin, number) for origin, number, *_ in page.entries}
-        self._waiting[address] = Waiting(page, leader, copy, requested)
+        self._waiting[address] = Waiting(page, leader, copy, requested, level)
         for entry in page.entries:
             origin, *_ = entry
             node.other_origins[origin] = self._on_replies
-            requests = Requests(leader.term, origin, 0, [_request(copy, page, entry)])
+            requests = Requests(leader.term, origin, 0, [_request(copy, page, entry, level)])
             replica.on_message(leader.in_sync[0], requests)
 
     def _on_replies(self, message: Replies) -> None:
@@ -141,18 +146,18 @@ class Merger:
         except OSError as failure:
             log.error("writes that cannot be merged cannot be saved: %s; check the disk of data_dir", failure.strerror)
             return
-        commit = copy.ballot.log_id, *copy.log.position_at(copy.commit)
+        commit = copy.ballot.log_id, *copy.log.position_at(copy.log.last if waiting.level == AT_ANY else copy.commit)
         self._send(address, Merged(page.number, len(waiting.dropped), commit))
 
 
-def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry) -> Request:
+def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) -> Request:
     """Build the merge request for an entry. Older values go underneath the shard's writes only if it knows all of
     those. Otherwise its keys stay."""
     _, number, operations, present = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:
-        return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), max(known_after, 1), 0)
+        return Request(number, MERGE, level, 0, (page.source, operations, present), max(known_after, 1), 0)
     if 0 < empty_at >= known_after:
-        return Request(number, MERGE, AT_MAJORITY, 0, (page.source, operations, present), empty_at, 0)
+        return Request(number, MERGE, level, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]
-    return Request(number, VALUES, AT_MAJORITY, 0, additions(copy.datastore, page.source + 1, writes), copy.log.last, 0)
+    return Request(number, VALUES, level, 0, additions(copy.datastore, page.source + 1, writes), copy.log.last, 0)

@@ -423,7 +423,10 @@ class Mover:
                 self._send_to(node, report)
 
     def _participants_reports(self) -> dict[str, Report | None]:
-        return {one: self.reports.get(one) for one in self.map.participants}
+        """After a change, a report allows deletions, so it counts only while its node can be heard."""
+        current, reports = self.map, self.reports
+        may_be_old = current.target or not self.steps.is_active
+        return {one: reports.get(one) if may_be_old or self.hears(one) else None for one in current.participants}
 
     def _report(self) -> Report:
         report = self.steps.report(self._participants_reports(), was_removed=self.was_removed)

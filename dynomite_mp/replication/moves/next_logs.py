@@ -33,10 +33,11 @@ from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
-from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -140,6 +141,29 @@ def holding_of(cluster_map: ClusterMap, datacenter: str, replica: Replica) -> Ho
         return Holding.ORIGINAL
     has_kept_keys = any(is_base(last) and place_of(one) == own for one, last in positions)
     return Holding.OTHER_KEYS if has_kept_keys else Holding.SYNCED
+
+
+def switched_ranges(cluster_map: ClusterMap, replica: Replica) -> Ranges | None:
+    """Return the tokens for which a replica has the keys of the switch, or None if it has them all. A shard that was
+    filled from several shards has a position in the switch's logs only for the keys of those that had one."""
+    copy, own, layout = replica.copy, replica.shard, cluster_map.layout
+    if copy.position == START or copy.ballot.empty_at:
+        return ()
+    if len(layout.shards) == 1:
+        return None
+    if holding_of(cluster_map, datacenter_of(own.members[0]), replica) is Holding.OTHER_KEYS:
+        return ()
+    log_id, origins = _log_id(cluster_map._replace(next_generation=cluster_map.generation)), copy.origins
+    shards = {RemoteShard(name, one).place: one for name, all_ in layout.shards.items() for one in all_}
+    found: list[Ranges] = []
+    for place, shard in shards.items():
+        if origins.get(origin := origin_of(place, log_id, {})):
+            found.append(shard.ranges)
+        elif origin in origins:
+            sources = (one for at, one in shards.items() if origins.get(slot(Slot.RANGE, origin, at)))
+            found += [common(shard.ranges, one.ranges) for one in sources]
+    missing = without(own.ranges, union(*found))
+    return without(own.ranges, missing) if missing else None
 
 
 def last_clock(replicas: Iterable[Replica]) -> int:

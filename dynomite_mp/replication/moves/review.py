@@ -116,6 +116,8 @@ def _check_node(
         problem = "does not wait to be added", "start it with `join`, and without `tokens` and `dyn_seeds`"
     elif own.has_leftovers and (is_new or not lost):
         problem = "is still deleting keys of the last change", "see dynomite-mp topology status"
+    elif holders := set(own.only_copies) - {one.address for one in lost}:
+        problem = f"waits for moved keys that only {min(holders)} may have", "first follow dynomite-mp recover"
     elif is_new and own.keys:
         problem = "has keys in its datastore", "empty it; to keep those keys, copy them with dynomite-mp import"
     elif not is_new and (not own.is_member or own.places != places_of(current)):

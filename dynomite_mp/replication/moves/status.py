@@ -41,10 +41,19 @@ def status_of(mover: Mover) -> dict[str, Any]:
     }  # fmt: skip
 
 
+def _reports(mover: Mover) -> dict[str, Report]:
+    reports = {node.address: mover.reports.get(one) for one, node in mover.map.participants.items()} | mover.outsiders
+    return {one: own for one in sorted(reports) if (own := reports[one]) is not None}
+
+
 def _last_copies(mover: Mover) -> dict[str, Report]:
     """Return the former owners that keep keys which their new shard has lost, by address."""
-    reports = {node.address: mover.reports.get(one) for one, node in mover.map.participants.items()} | mover.outsiders
-    return {one: own for one in sorted(reports) if (own := reports[one]) is not None and own.has_last_copies}
+    return {address: report for address, report in _reports(mover).items() if report.has_last_copies}
+
+
+def only_copies(mover: Mover) -> list[str]:
+    """See Facts."""
+    return [address for address, report in _reports(mover).items() if report.returns_keys]
 
 
 def _unreachable(mover: Mover) -> list[str]:

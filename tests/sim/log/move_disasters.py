@@ -275,6 +275,7 @@ class MovingDisaster(Disaster):
         """Take the first choice that `recover` offers. Clients write in dc1, so other datacenters give way to it."""
         if any(status_of(one.mover)["last_copies"] for one in self.world.machines.values() if one.mover):
             self.note("the operator accepts the loss")
+            self.ledger.excuse_unheld(self.declared)  # the keys that only a removed datacenter still has
             for machine in self.world.machines.values():
                 self.order(machine, lambda replica: replica.accept_loss())
         for machine in sorted(self.world.machines.values(), key=lambda one: one.datacenter == "dc1"):

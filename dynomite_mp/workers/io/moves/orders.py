@@ -15,7 +15,7 @@ from dynomite_mp.protocol.log.moves import Envelope, Facts, Survey
 from dynomite_mp.replication.moves import review
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.planner import ALL, Changes, selected
-from dynomite_mp.replication.moves.status import status_of
+from dynomite_mp.replication.moves.status import only_copies, status_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.moves.inspection import Contents, inspect
 from dynomite_mp.workers.io.moves.service import MoveService
@@ -207,7 +207,7 @@ class Orders:
             number, config.datacenter, config.rack, mover.is_member, review.places_of(mover.map),
             {name: str(getattr(config, name)) for name in SETTINGS}, objection, own.keys, own.size_bytes,
             mover.store.stored.has_leftovers, waiting, own.used_bytes, own.max_bytes, own.evicts, own.ids,
-            own.last_database, own.missing_database, own.databases,
+            own.last_database, own.missing_database, own.databases, only_copies(mover),
         )  # fmt: skip
 
 
