@@ -75,6 +75,7 @@ class CatchUp:
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
         self._blocked: list[Shipper] = []
+        self._overtaking: list[int] = []  # origins
         self._tried: set[Shipper] = set()  # the sources of catch-ups that have left it blocked
         self._searched: set[tuple[int, int]] = set()  # see Round.search
         self._has_served = self._gives_up = False
@@ -121,8 +122,9 @@ class CatchUp:
         """Whether a full sync is running that can end without a commit. The first commit gives a log its id."""
         return self._round is not None and self._round.mode is Mode.FILLS and bool(self._copy.ballot.log_id)
 
-    def replaces(self, origin: int, number: int) -> bool:
-        return self._round is not None and self._round.replaces(origin, number)
+    def holds(self, origin: int, number: int) -> bool:
+        """Return whether that entry must wait, for a scan or for its sender's writes under a former origin."""
+        return origin in self._overtaking or (self._round is not None and self._round.replaces(origin, number))
 
     @property
     def state(self) -> CatchingUp:
@@ -159,7 +161,7 @@ class CatchUp:
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
         if (spread := self.floors.spread()) and all(map(self.has_supplied, self._shippers.values())):
             self._left |= spread
-        self._blocked, self.coming = [], {}
+        self._blocked, self._overtaking, self.coming = [], [], {}
         if self._is_outdated:
             sources, has_heard = self._fills.followers(sources), all(one.status for one in self._shippers.values())
             self._gives_up |= not sources and (has_heard or (self._may_be_first and not self._is_early))
@@ -218,6 +220,8 @@ class CatchUp:
                 continue
             if (mode := modes[one] if one in modes else self._mode(one, status)) is None:
                 self._blocked += [one] if missing else []
+                former = (last for own, last in missing.items() if place_of(own) == one.remote.place)
+                self._overtaking += [] if all(map(is_base, former)) else [status.origin]
                 continue
             self.coming = joined(self.coming, {own: last for own, last in missing.items() if not is_base(last)})
             if self._round is None:
@@ -296,10 +300,7 @@ class CatchUp:
         away = [one for place, one in self._shippers.items() if self.is_absent(place)]
         absent = [member for one in away for member in one.remote.shard.members]
         if self._is_outdated and self._blocked:
-            reason = "its keys have no position, so they may be older or newer than those of the other datacenters"
-            sides = {one.remote.datacenter: one.target.leader for one in self._blocked}
-            choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
-            return Diagnosis(reason, (), [*choices, Choice("the deletions that its keys lack", leader=env.me)])
+            return self._fills.choice_between(self._blocked)
         if self._is_outdated and self._round is None and away:
             reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
             return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])

@@ -402,7 +402,7 @@ class Peering:
         if request.number <= self._copy.origins.get(origin, 0):
             return True
         moves, seen = request.payload[messages.REMOTE_MOVES], self._vector(origin, request)
-        if (moves and not self.flushes.hear(moves, seen)) or self.catch_up.replaces(origin, request.number):
+        if (moves and not self.flushes.hear(moves, seen)) or self.catch_up.holds(origin, request.number):
             return False
         return all(has(one, last) for one, last in seen.items() if one != origin and last > mine.get(one, 0))
 

@@ -80,6 +80,13 @@ class FillSources:
         statuses = (self._env.peers.status_of(one, shipper.remote.shard.name) for one in shipper.remote.shard.members)
         return any(one and one.log_id and one.position > START for one in statuses)
 
+    def choice_between(self, sources: Collection[Shipper]) -> Diagnosis:
+        """Offer the choice between keys without a position and the sources that may be missing their writes."""
+        reason = "its keys have no position, so they may be older or newer than those of the other datacenters"
+        sides = {one.remote.datacenter: one.target.leader for one in sources}
+        choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
+        return Diagnosis(reason, (), [*choices, Choice("the deletions that its keys lack", leader=self._env.me)])
+
     def diagnosis(self, away: Collection[Shipper]) -> Diagnosis | None:
         """There is no choice to give up keys that a reachable replica has. Requests fail over to that one."""
         if not (shards := [one.remote.shard for one in self.awaited if one in away]):

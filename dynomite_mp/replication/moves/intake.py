@@ -97,6 +97,7 @@ class Intake:
         self._sources = self._find_sources(failures)
         self._has_begun = False
         self._jobs: set[Job[None]] = set()  # see Transfer.forget_links
+        self._pause = 0  # the map's version in the stored first records
         self._leftovers = 0  # the cursor of their deletion
         self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # DUMP may take long
         self.clock_ms = 0  # its highest reading
@@ -220,7 +221,10 @@ class Intake:
                 source.sent_ms = source.answered_ms = now_ms
                 self._pull(source, transfer.pull(self._host.nonce(), wants_page=wants_page))
 
-    def next_job(self, now_ms: float) -> Job[None] | None:
+    def next_job(self, now_ms: float, version: int) -> Job[None] | None:
+        """`version` is that of the present map."""
+        if 0 < self._pause < version:
+            return self._withdraw_positions()
         if not self._has_begun:
             return self._begin(now_ms) if now_ms >= self._page_ms else None
         source = min((one for one in self._sources if one.pulled), key=lambda one: one.sent_ms, default=None)
@@ -229,9 +233,7 @@ class Intake:
     def _begin(self, now_ms: float) -> Job[None]:
         """Delete one page of leftovers. Before the first page, it stores the records."""
         if not self._leftovers:
-            for shard in self._shards:
-                self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
-            yield from self._store_records({shard.name: next_logs.empty_record(self._map) for shard in self._shards})
+            yield from self._withdraw_positions()
             yield from self._store.save(self._record)
         if self.ranges:
             self._leftovers = yield from delete_keys(self._store, self._record, self._leftovers, self._map.rate)
@@ -239,6 +241,18 @@ class Intake:
             self._page_ms = now_ms + deletion_ms(self._map.rate)
         else:
             self._has_begun = True
+
+    def _withdraw_positions(self) -> Job[None]:
+        """Store that the new logs have no position. After a pause that has ended without a switch, the keys change
+        again, so a snapshot with that pause's records would claim other keys than it has."""
+        self.prepared, self._pause = None, 0
+        for shard in self._shards:
+            disk = self._host.disk(shard.name)  # its directory tells the cleanup which record to delete
+            if disk.load("ballot") not in (None, next_logs.missed_ballot()):
+                disk.save("ballot", next_logs.missed_ballot(), sync=True)
+        records = {shard.name: next_logs.empty_record(self._map) for shard in self._shards}
+        if (yield from self._store_records(records)) is None and self._has_begun and not self._store.evicts:
+            raise Interrupted("its datastore has been flushed")
 
     def _take(self, source: Source, now_ms: float) -> Job[None]:
         self._forget_links()
@@ -270,7 +284,7 @@ class Intake:
 
     def prepare(self, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
         """Store the first state of each new log. Raise Interrupted."""
-        self.prepared = None
+        self.prepared, self._pause = None, paused.version
         records = {one.name: next_logs.first_record(paused, self._node.dc, one, homes, flushes) for one in self._shards}
         if (yield from self._store_records(records)) is None and not self._store.evicts:
             raise Interrupted("its datastore has been flushed")

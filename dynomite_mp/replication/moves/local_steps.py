@@ -248,9 +248,9 @@ class LocalSteps:
             intake = Intake(self._host, self._limits, cluster_map, stored.id, self._send, self._failures)
             if self._store.save(replace(stored, held=union(stored.held, intake.ranges), has_leftovers=True)):
                 self._intake = intake
-        return self._transfer(None)
+        return self._transfer(cluster_map.version, None)
 
-    def _transfer(self, ends: Mapping[str, Position] | None) -> Job[None] | None:
+    def _transfer(self, version: int, ends: Mapping[str, Position] | None) -> Job[None] | None:
         if self._intake is None:
             return None
         try:
@@ -258,13 +258,13 @@ class LocalSteps:
         except Interrupted as problem:
             self._give_up(str(problem))
             return None
-        return self._intake.next_job(self._now_ms) if self._is_free else None
+        return self._intake.next_job(self._now_ms, version) if self._is_free else None
 
     def _pause(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         node, stored = self._host.log, self._store.stored
         is_idle = not self._host.has_requests() and (node is None or node.is_drained)
         self._is_drained |= is_idle or stored.id not in cluster_map.voters
-        job, intake = self._transfer(last_positions(reports)), self._intake
+        job, intake = self._transfer(cluster_map.version, last_positions(reports)), self._intake
         if self._is_frozen:
             self._note_clock(cluster_map)
         others = {name: one for name, one in reports.items() if name != stored.id}

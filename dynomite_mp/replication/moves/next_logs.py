@@ -2,7 +2,8 @@
 
 Every new log starts from the keys that its replicas hold. Its first position is that of an entry 1, whose term is the
 version of the paused map. So a record from an earlier pause, in a datastore that has lost writes since, is behind and
-causes a full sync. Each log has merged entry 1 of the other datacenters' logs, so they send no keys again.
+causes a full sync. A node also withdraws that record when the pause ends. Each log has merged entry 1 of the other
+datacenters' logs, so they send no keys again.
 """
 
 import logging

@@ -13,6 +13,8 @@ SEEDS = {
     "a remote shard has replaced a part of a restored one's keys": 1433,
     "a slow command is part of a pipeline": 2004,
     "the source of a finished copy begins another log": 2037,
+    "an entry would overtake the writes of its sender's former origin": 2123,
+    "datastores return to a state after a pause without a switch": 2267,
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
 }
