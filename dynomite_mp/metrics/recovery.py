@@ -50,7 +50,7 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
 def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
     absent = topology.get("unreachable")
     if not absent and (holders := topology.get("returning_keys")):
-        reason = f"{', '.join(holders)} sends moved keys again when their lost shard runs; start a node for it"
+        reason = f"{', '.join(holders)} sends moved keys again when their lost shard runs; start its nodes, and wait"
         return {"reason": reason, "waits_for": [], "choices": []}
     if not absent and (holders := topology.get("last_copies")):
         reason = f"{', '.join(holders)} keeps moved keys that their new shard has lost"

@@ -230,6 +230,8 @@ class Facts(NamedTuple):
     """The token and the number of keys of each database from 1 up."""
     only_copies: Sequence[str] = ()
     """The addresses of the former owners that may have the only copies of moved keys."""
+    has_started_empty: bool = False
+    """One of its shards has lost the moved keys. A former owner that is down may still have them."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

@@ -10,7 +10,9 @@ Invariants:
 - the keys count as sent only while the shard's log has the entries that have merged them.
 """
 
+import logging
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
@@ -22,9 +24,11 @@ from dynomite_mp.replication.log.entry_log import TERMS_KEPT, UNLIMITED
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
-from dynomite_mp.replication.moves.ports import Commits, MoveHost, Stored
+from dynomite_mp.replication.moves.ports import MoveHost, Returned, Stored
 from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, fitting, next_page_keys
+
+log = logging.getLogger("dynomite_mp.io")
 
 PAGE_KEYS, PAGE_BYTES = 1000, 256 << 10
 EARLIEST_US: Final = 1
@@ -32,6 +36,18 @@ EARLIEST_US: Final = 1
 
 def full_name(shard: Shard) -> str:
     return f"{datacenter_of(shard.members[0])}/{shard.name}"
+
+
+def with_copies(before: Stored, after: Stored) -> Stored:
+    """Return the state for a later map. A removed node that has missed a switch cannot tell whether the new shards had
+    its keys, so it keeps them."""
+    assert before.map is not None and after.map is not None
+    if before.map.generation == after.map.generation:
+        return replace(after, given=before.given, returned=before.returned)
+    if not before.given or after.id in after.map.layout.nodes:
+        return after
+    log.warning("this node has missed a topology change, so it keeps the keys that it had before its removal")
+    return replace(after, held=(), has_leftovers=False, awaits_others=False, given=())
 
 
 class Holders:
@@ -51,16 +67,15 @@ class Holders:
 
     def _held(self, shard: Shard, reports: Sequence[Report]) -> Ranges:
         """Return the tokens for which one of those replicas has the keys of the switch, or has got them again."""
-        if full_name(shard) in self._returned and self._of_leaders(shard):
-            return shard.ranges
-        return union(*(one.switched.get(shard.name, shard.ranges) for one in reports))
+        sent = self._returned.get(full_name(shard), Returned()).ranges if self._of_leaders(shard) else ()
+        return union(sent, *(one.switched.get(shard.name, shard.ranges) for one in reports))
 
-    def kept_pages(self) -> dict[str, Commits]:
+    def kept_pages(self) -> dict[str, Returned]:
         """Return Stored.returned without the shards that have lost some of those keys again."""
         returned = ((shard, self._returned.get(full_name(shard))) for shard in self._shards if self._returned)
         return {full_name(one): own for one, own in returned if own is not None and not self.has_lost(one, own)}
 
-    def has_lost(self, shard: Shard, commits: Commits) -> bool:
+    def has_lost(self, shard: Shard, sent: Returned) -> bool:
         """Return whether the shard's latest leader is missing one of those entries."""
         histories = (one.histories.get(shard.name) for one in self._of_leaders(shard))
         log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
@@ -72,7 +87,7 @@ class Holders:
             is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]
             return own_id == log_id and seq >= anew and (seq < ends.get(term, 0) or is_forgotten)
 
-        return bool(terms) and not all(is_held(*commit) for commit in commits)
+        return bool(terms) and not all(is_held(*commit) for commit in sent.commits)
 
     @property
     def are_only_copies(self) -> bool:
@@ -82,7 +97,7 @@ class Holders:
     def next_receiver(self) -> tuple[Shard, Ranges] | None:
         """Return a shard, and the tokens of the keys that it is to get again. A shard without a leader may have its
         keys, unless all its replicas are declared lost."""
-        led, missing = [], self._given
+        led, missing = list[Shard](), self._given
         for shard in self._shards:
             if leaders := self._of_leaders(shard):
                 led, missing = [shard, *led], without(missing, self._held(shard, leaders))
@@ -124,8 +139,14 @@ class LastCopies:
         return self._cursor is None and not self._listed and self.sender.page is None
 
     @property
-    def commits(self) -> Commits:
-        return [(log_id, term, seq) for (log_id, term), seq in self.sender.commits.items()]
+    def sent(self) -> Returned:
+        return Returned(self.ranges, tuple((log_id, term, seq) for (log_id, term), seq in self.sender.commits.items()))
+
+    def added_to(self, returned: Mapping[str, Returned]) -> dict[str, Returned]:
+        """A shard gets several scans if the other owners of its tokens start one after the other."""
+        before, sent = returned.get(full_name(self.shard), Returned()), self.sent
+        both = Returned(union(before.ranges, sent.ranges), before.commits + sent.commits)
+        return {**returned, full_name(self.shard): both}
 
     def read_page(self) -> Job[None]:
         store = self._store

@@ -33,7 +33,7 @@ from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
-from dynomite_mp.replication.moves.last_copies import Holders, LastCopies, full_name
+from dynomite_mp.replication.moves.last_copies import Holders, LastCopies
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
@@ -235,6 +235,11 @@ class LocalSteps:
             self._host.log.freeze(self._is_frozen or self._store.stored.old_writes is OldWritesStep.COLLECT)
 
     @property
+    def has_started_empty(self) -> bool:
+        """Whether a replica has lost the keys of the switch, and no operator has accepted that."""
+        return any(one.copy.ballot.empty_at and one.copy.ballot.has_lost_writes for one in self._replicas)
+
+    @property
     def has_job(self) -> bool:
         return self._job is not None
 
@@ -309,7 +314,7 @@ class LocalSteps:
         if not stored.awaits_others or self._cleaning is None:
             return self._clean_page(cluster_map) if self._is_free else None
         holders, copies = self._holders(reports), self._returning
-        if copies is not None and holders.has_lost(copies.shard, copies.commits):
+        if copies is not None and holders.has_lost(copies.shard, copies.sent):
             self._returning = None
         if (returned := holders.kept_pages()) != stored.returned:
             self._store.save(replace(stored, returned=returned))
@@ -334,8 +339,7 @@ class LocalSteps:
             return None
         if not copies.is_done:
             return copies.read_page()
-        returned = {**stored.returned, full_name(copies.shard): copies.commits}
-        if self._store.save(replace(stored, returned=returned)):
+        if self._store.save(replace(stored, returned=copies.added_to(stored.returned))):
             log.warning("shard %s has its moved keys again; %d could not be merged", copies.shard.name, sender.dropped)
             self._returning = None
         return None

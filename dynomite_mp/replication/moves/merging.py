@@ -136,12 +136,12 @@ class Merger:
                 self._finish(address, waiting)
 
     def _finish(self, address: str, waiting: Waiting) -> None:
-        """Set aside the clients' writes that could not be merged. If that fails, the sender repeats the page."""
+        """Set aside the writes that could not be merged. If that fails, the sender repeats the page."""
         page, copy, node = waiting.page, waiting.copy, self._host.log
         writes = (write for _, _, operations, _ in page.entries for one in operations for write in one[WRITES])
         dropped = [write for write in writes if write[COMMAND] and not waiting.dropped.isdisjoint(write[KEYS])]
         try:
-            if dropped and node is not None and not page.are_older:
+            if dropped and node is not None:
                 node.set_aside(dropped, are_conflicts=True)
         except OSError as failure:
             log.error("writes that cannot be merged cannot be saved: %s; check the disk of data_dir", failure.strerror)

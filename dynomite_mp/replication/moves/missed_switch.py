@@ -142,7 +142,7 @@ class OldWrites:
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Part] | None = None  # those that have yet to get the file
-        self._doubtful = EVERYTHING  # the tokens whose writes are set aside
+        self._doubtful: Ranges = EVERYTHING  # the tokens whose writes are set aside
         self._next = 0  # of its records
 
     # ---- collecting

@@ -43,6 +43,7 @@ from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
@@ -347,8 +348,6 @@ class Mover:
             return
         kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
         kept = replace(kept, data_store=stored.data_store, old_writes=stored.old_writes)
-        if after.generation == before.generation:
-            kept = replace(kept, given=stored.given, returned=stored.returned)
         kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)
@@ -357,6 +356,7 @@ class Mover:
         if after.generation != before.generation and (me in after.layout.nodes or has_left) and not after.target:
             # On a new disk it has started with the shards of its file, which a change may have replaced since.
             kept = replace(kept, has_leftovers=kept.has_leftovers or bool(self.steps.former_shards(after, me)))
+        kept = with_copies(stored, kept) if stored.map is not None else kept
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if after.generation != before.generation:
             with suppress(OSError):  # its keys then count as foreign, and `health` says what to do

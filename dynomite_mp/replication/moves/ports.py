@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from enum import IntEnum
-from typing import Final, Protocol, Self
+from typing import Final, NamedTuple, Protocol, Self
 
 from dynomite_mp.datastore.interface import Datastore, Exchange
 from dynomite_mp.protocol.log.moves import Epoch
@@ -19,7 +19,14 @@ log = logging.getLogger("dynomite_mp.io")
 FORMAT: Final = 2
 """Format 1 ends with `hashing`. A node fills in the later fields from its settings when it starts."""
 NO_EPOCH: Final[Epoch] = (0, "")
-Commits = list[tuple[int, int, int]]  # see Merged.commit
+
+
+class Returned(NamedTuple):
+    """The keys that a former owner has sent to one shard again."""
+
+    ranges: Ranges = ()
+    commits: tuple[tuple[int, int, int], ...] = ()
+    """See Merged.commit."""
 
 
 class OldWritesStep(IntEnum):
@@ -62,8 +69,8 @@ class Stored:
     given: Ranges = ()
     """While it awaits the others: the tokens that it has served until the switch."""
     old_writes: OldWritesStep = OldWritesStep.NONE
-    returned: dict[str, Commits] = field(default_factory=dict)
-    """The shards that have those keys again, by their full name, each with the entries that show it."""
+    returned: dict[str, Returned] = field(default_factory=dict)
+    """The shards that have those keys again, by their full name."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -85,10 +92,14 @@ class Stored:
                 fields.get("has_local_tags", False), fields.get("datastore_address", ""),
                 union((first, last) for first, last in fields.get("given", ())),
                 OldWritesStep(fields.get("old_writes", 0)),
-                {name: list(map(tuple, own)) for name, own in dict(fields.get("returned", ())).items()},
+                {name: _returned(*own) for name, own in dict(fields.get("returned", ())).items()},
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None
+
+
+def _returned(ranges: Sequence[Sequence[int]], commits: Sequence[Sequence[int]]) -> Returned:
+    return Returned(union((first, last) for first, last in ranges), tuple((one, at, seq) for one, at, seq in commits))
 
 
 class MapStore:

@@ -57,7 +57,7 @@ def reviewed(
     if removed.issuperset(current.nodes):  # new nodes learn functions and users from the others, after the switch
         raise TopologyError("the change would remove every node", "add new nodes first, in a change of its own")
     for name in sorted(set(homes) - {node.dc for node in target}):
-        raise TopologyError(f"datacenter {name} is a home", "move the home first, with dynomite-mp home")
+        raise TopologyError(f"datacenter {name} is a home", "move it with dynomite-mp home, and correct `homes`")
     check_copies(current, lost, target)
     _check_eviction(current.layout, layout_of(target, 0), facts)
     return current.begun(target, [node.id for node in lost], changes.rate, nonce)
@@ -118,6 +118,8 @@ def _check_node(
         problem = "is still deleting keys of the last change", "see dynomite-mp topology status"
     elif holders := set(own.only_copies) - {one.address for one in lost}:
         problem = f"waits for moved keys that only {min(holders)} may have", "first follow dynomite-mp recover"
+    elif own.has_started_empty:
+        problem = "has lost moved keys", "start the former owners, and then run dynomite-mp recover --accept-loss"
     elif is_new and own.keys:
         problem = "has keys in its datastore", "empty it; to keep those keys, copy them with dynomite-mp import"
     elif not is_new and (not own.is_member or own.places != places_of(current)):

@@ -47,6 +47,6 @@ def test_a_flush_that_the_datastore_refuses_interrupts_the_copy():
 
     transfer = Transfer("dc1/s", "s", (), lambda key: True, 1, is_limited=False)
     entry = Entry(1, 2, 0, [(0, 0, 0, None, [(MODIFY, MOVING, (), FLUSH, b"", 0)], 0)])
-    pulled = SimpleNamespace(is_void=False, position=(1, 2), connection=1, entries=[msgpack.packb(entry)])
+    pulled = SimpleNamespace(is_void=False, position=(1, 2), connection=1, log_id=1, entries=[msgpack.packb(entry)])
     with pytest.raises(Interrupted, match="NOPERM"):
         list(transfer.take(SimpleNamespace(apply=apply), b"", None, pulled))

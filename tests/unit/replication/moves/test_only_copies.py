@@ -95,3 +95,25 @@ def test_the_keys_return_to_a_replica_whose_peer_is_declared_lost():
     assert world.run(20, lambda: not only_copies(new.mover)), described(world)
     (shard,) = world.map.layout.shards_at(world.map.ids[new.address])
     assert keys_at(new) == set(filter(world.keys_in(shard), KEYS))
+
+
+def test_a_shard_gets_all_its_keys_although_the_other_owners_start_one_after_the_other():
+    world, _, added = at_switch([("dc1", "r0"), ("dc1", "r0"), ("dc2", "r0")], [(1, 1)])
+    starts = [FAULTS["new_machine"](world, one) for one in added]
+    for at in (2, 1, 0):
+        starts[at]()
+        world.run(5)
+    assert_has_all(world)
+
+
+def test_a_removed_node_that_misses_the_next_change_keeps_its_copies():
+    world, old, new = switching(remove=["n0:1"])
+    start, returns = FAULTS["new_machine"](world, new), FAULTS["kill"](world, old)
+    start()
+    restart_with_map(new)
+    assert world.run(10, world.is_settled) and new.mover.steps.has_started_empty
+    world.change(add=[("dc1", "r0")])
+    assert world.run(30, world.is_settled), described(world)
+    returns()
+    world.run(10)
+    assert old.mover.map == world.map and keys_at(old) == KEYS
