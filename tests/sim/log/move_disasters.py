@@ -15,6 +15,7 @@ from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import status_of
 
 from . import disasters, outages, runs
+from .damages import replica_disks
 from .disasters import DAMAGES, KEPT, Disaster
 from .ledger import LISTS, Ledger, is_whole
 from .move_runs import STATES
@@ -63,6 +64,19 @@ def changes_of(world):
 
 
 class MovingLedger(Ledger):
+    def __init__(self, world):
+        super().__init__(world)
+        self._failed_over = set()
+
+    def excuse_unnamed(self):
+        """Call this when dc1 may have lost its log and its table. Both sides have written a key that has failed over
+        and was then deleted here, and the manual gives up the side that no longer knows its write."""
+
+        def is_unsent(key):
+            return any(key in one.store.keys.values for one in self.owners_of(key) if one.datacenter != "dc1")
+
+        self.excuse(lambda fact: fact.value is None and fact.key in self._failed_over and is_unsent(fact.key))
+
     def excuse_unheld(self, without=(), counts_remote=True):
         """During a pause, the nodes may already have decided on the switch, so both generations must hold a write.
 
@@ -91,6 +105,9 @@ class MovingLedger(Ledger):
         def take_and_compare(outcome, reply):
             take(outcome, reply)
             self._excuse_concurrent(value)
+            for fact in (one for one in facts if one.is_written_once):
+                holders = {one.datacenter for one in self.owners_of(fact.key) if fact.holds_in(one.store.keys.values)}
+                self._failed_over |= {fact.key} if holders and "dc1" not in holders else set()
 
         take = super()._taker(facts, value, **options)
         return take_and_compare
@@ -165,6 +182,8 @@ class MovingDisaster(Disaster):
         if machine.stored.map is None:
             self._unmapped.add(machine)
         super().damage(machine, change)
+        if machine.datacenter == "dc1" and not all(one.table.size_bytes for one in replica_disks(machine).values()):
+            self.ledger.excuse_unnamed()
         self._maps[machine].append(machine.stored)
         self._kept.pop(machine, None)
 
