@@ -64,18 +64,16 @@ def changes_of(world):
 
 
 class MovingLedger(Ledger):
-    def __init__(self, world):
-        super().__init__(world)
-        self._failed_over = set()
-
     def excuse_unnamed(self):
         """Call this when dc1 may have lost its log and its table. Both sides have written a key that has failed over
         and was then deleted here, and the manual gives up the side that no longer knows its write."""
 
-        def is_unsent(key):
-            return any(key in one.store.keys.values for one in self.owners_of(key) if one.datacenter != "dc1")
+        def is_unsent(fact):
+            writer = self._world.writers.get(fact.key)
+            stores = (one.store.keys.values for one in self.owners_of(fact.key) if one.datacenter == writer != "dc1")
+            return not all(map(fact.holds_in, stores))
 
-        self.excuse(lambda fact: fact.value is None and fact.key in self._failed_over and is_unsent(fact.key))
+        self.excuse(lambda fact: fact.value is None and is_unsent(fact))
 
     def excuse_unheld(self, without=(), counts_remote=True):
         """During a pause, the nodes may already have decided on the switch, so both generations must hold a write.
@@ -105,9 +103,6 @@ class MovingLedger(Ledger):
         def take_and_compare(outcome, reply):
             take(outcome, reply)
             self._excuse_concurrent(value)
-            for fact in (one for one in facts if one.is_written_once):
-                holders = {one.datacenter for one in self.owners_of(fact.key) if fact.holds_in(one.store.keys.values)}
-                self._failed_over |= {fact.key} if holders and "dc1" not in holders else set()
 
         take = super()._taker(facts, value, **options)
         return take_and_compare

@@ -232,6 +232,11 @@ class MovingMachine(Machine):
             event = target.happen, target.life, lambda: target.node and target.node.on_frame(frame)
             self.world.carry(self.name, target.name, *event, size_bytes=len(frame))
 
+    def on_written(self, keys):
+        super().on_written(keys)
+        for key in keys:
+            self.world.writers.setdefault(key, self.datacenter)
+
     # ---- clients
 
     def hold(self, is_held):
@@ -269,6 +274,7 @@ class MovingWorld(World):
             for number, (member, machine) in enumerate(self.machines.items())
         ]
         self._numbers = itertools.count(len(nodes))
+        self.writers = {}  # the datacenter that has first written each key
         topologies = (Topology.build([replace(one, is_local=one is own) for one in nodes]) for own in nodes)
         self.machines = {topology.local.address: MovingMachine(self, topology) for topology in topologies}
         self._first_map = ClusterMap.of_topology(next(iter(self.machines.values()))._configured)
