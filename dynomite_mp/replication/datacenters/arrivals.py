@@ -222,7 +222,7 @@ class Arrivals:
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours = self._marks.setdefault(key, Marks())
             theirs = Marks.unpacked(packed)
-            others = owners(key) if has_lost_write(page, theirs, self._own) else ()
+            others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             both_wait = theirs.supplier in self._absent and key in self._missing.keys
             is_unordered = self._is_unordered(page, key, theirs)
             verdict = self._judge(page, key, theirs, window)

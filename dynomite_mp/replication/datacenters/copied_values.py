@@ -94,9 +94,11 @@ def judge(
     return verdict if verdict.takes or verdict.marks or supplier or has_result else Verdict()
 
 
-def has_lost_write(page: Page, theirs: Marks, own: int) -> bool:
-    """Return whether the source waits for the result of a write that this shard has lost with all its keys."""
-    return theirs.supplier == place_of(own) and page.mode is Mode.FILLS
+def has_lost_write(page: Page, theirs: Marks, own: int, window: KeyWindow) -> bool:
+    """Return whether the source waits for the result of a write that this shard has lost with all its keys. A shard
+    may have served before its fill. If its log has replaced the value, that result counts."""
+    is_awaited = theirs.supplier == place_of(own) and page.mode is Mode.FILLS
+    return is_awaited and not any(item.is_write and _overwrites(item.write) for item in window.items)
 
 
 def awaits_result(values: RemoteValues, mine: Seen, place: int) -> bool:
