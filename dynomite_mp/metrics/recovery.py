@@ -7,7 +7,10 @@ from dynomite_mp.ipc.bulletin import DECLARED, LOSS, SET_ASIDE, UNDECIDED, WAITI
 from dynomite_mp.metrics.survey import Survey
 
 OPTIONS: Final = {WAITING: "--lost", UNDECIDED: "--elect"}
-BEFORE_SWITCH: Final = "the change, unless its switch may have been decided, and the writes that only those nodes have"
+BEFORE_SWITCH: Final = (
+    "the change and the keys that it has copied, unless its switch may have been decided, and the writes that only "
+    "those nodes have"
+)
 AFTER_SWITCH: Final = "the writes that only those nodes have"
 LAST_COPIES: Final = "the former owners' copies of the moved keys; only a shard that started empty has got those back"
 

@@ -62,7 +62,8 @@ class Report(NamedTuple):
     """Of a node without a map: see replication.moves.pinning."""
     is_pinned: bool = False
     incomplete: Sequence[str] = ()
-    """The shards whose replica at this node has lost writes, or is being filled by another datacenter."""
+    """The shards whose replica at this node has lost writes, or is being filled by another datacenter. During a change:
+    the shards whose successors must report a loss."""
     has_last_copies: bool = False
     """It keeps moved keys, because their new shard is lost or incomplete."""
     returns_keys: bool = False

@@ -550,7 +550,7 @@ class Replica(Jobs):
             self.decide(awaited(self.shard, statuses, Decision()), leader)
 
     def accept_loss(self) -> None:
-        self._guarded(partial(self.copy.promise, has_lost_writes=False))
+        self._guarded(partial(self.copy.promise, has_lost_writes=False, had_lost_writes=False))
 
     def _update_decision(self) -> None:
         """Adopt or end a decision about lost members. A decision ends at the other replicas before a lost member counts

@@ -135,6 +135,12 @@ class Ballot:
     """Its leader had its prior keys from this entry on."""
     handed_over: tuple[int, int] = (0, 0)
     """The origin of its last hand-over, and the last entry that a leader may have under that origin."""
+    had_lost_writes: bool = False
+    """The log of its keys before a topology change had lost writes, and no operator has taken note."""
+
+    @property
+    def reports_loss(self) -> bool:
+        return self.has_lost_writes or self.had_lost_writes
 
     def after_cut(self, term: int, last: int) -> "Ballot":
         """Return the ballot for a log that may have lost its end. Its next entries reuse the lost numbers, and a leader

@@ -3,6 +3,7 @@
     delete leftovers of those ranges --> transfer.Transfer for each shard --> store the first records of the new logs
 
 An Intake lives as long as its datastore connection and its change. Whatever interrupts it, the next one starts over.
+That deletes the copy, which may be the last one. So silence ends an Intake only once a replica of its source is heard.
 """
 
 import math
@@ -194,7 +195,7 @@ class Intake:
         source.pull, source.clock_ms, source.is_arriving, source.objection = pull, self.clock_ms, False, ""
         self._send(source.nodes[0], pull)
 
-    def ask(self, now_ms: float, ends: Mapping[str, Position] | None) -> None:
+    def ask(self, now_ms: float, ends: Mapping[str, Position] | None, hears: Callable[[str], bool]) -> None:
         """Send the pulls that are due. In a pause, `ends` has the positions that replicas have reported."""
         self.clock_ms = max(self.clock_ms, self._host.wall_us() // 1000)
         for source in self._sources if self._has_begun else ():
@@ -203,7 +204,7 @@ class Intake:
                 continue
             source.answered_ms = source.answered_ms or now_ms
             if source.pull is not None:
-                if now_ms > source.answered_ms + self._patience_ms:
+                if now_ms > source.answered_ms + self._patience_ms and any(hears(one.id) for one in source.nodes):
                     raise Interrupted(source.complaint)
                 # The first one is lost if its source has not started the log yet. A late page is more likely slow than
                 # lost, and a repeated pull makes the source read it twice. The waits double.
@@ -282,14 +283,15 @@ class Intake:
             source.sent_ms = source.answered_ms = taken_ms
         source.is_taking = False
 
-    def prepare(self, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
-        """Store the first state of each new log. Raise Interrupted."""
+    def prepare(self, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int], losses: Ranges) -> Job[None]:
+        """Store the first state of each new log. `losses` are the tokens with lost writes. Raise Interrupted."""
         self.prepared, self._pause = None, paused.version
         records = {one.name: next_logs.first_record(paused, self._node.dc, one, homes, flushes) for one in self._shards}
         if (yield from self._store_records(records)) is None and not self._store.evicts:
             raise Interrupted("its datastore has been flushed")
         for shard in self._shards:
-            self._host.disk(shard.name).save("ballot", next_logs.first_ballot(paused), sync=True)
+            ballot = next_logs.first_ballot(paused, had_lost_writes=bool(common(shard.ranges, losses)))
+            self._host.disk(shard.name).save("ballot", ballot, sync=True)
         self.prepared = paused.version, homes
 
     def _store_records(self, records: Mapping[str, bytes]) -> Job[bytes | None]:

@@ -49,19 +49,20 @@ RETURNS_KEYS: Final = "it sends moved keys again, because their new shard has lo
 OLD_WRITES: Final = "it has writes from before it learned of the last switch; every other datacenter needs its leaders"
 
 
-def _is_incomplete(replica: Replica) -> bool:
-    exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
-    return replica.copy.ballot.has_lost_writes or (exchange is not None and not exchange.serves)
-
-
 class LocalSteps:
     def __init__(
-        self, host: MoveHost, limits: Limits, store: MapStore, send: Callable[[MapNode, Pull | Unmerged], None]
+        self,
+        host: MoveHost,
+        limits: Limits,
+        store: MapStore,
+        send: Callable[[MapNode, Pull | Unmerged], None],
+        hears: Callable[[str], bool],
     ) -> None:
         self._host = host
         self._limits = limits
         self._store = store
         self._send = send
+        self._hears = hears
         self._is_connected = False
         self._job: Job[None] | None = None
         self._intake: Intake | None = None
@@ -259,7 +260,7 @@ class LocalSteps:
         if self._intake is None:
             return None
         try:
-            self._intake.ask(self._now_ms, ends)
+            self._intake.ask(self._now_ms, ends, self._hears)
         except Interrupted as problem:
             self._give_up(str(problem))
             return None
@@ -269,9 +270,9 @@ class LocalSteps:
         node, stored = self._host.log, self._store.stored
         is_idle = not self._host.has_requests() and (node is None or node.is_drained)
         self._is_drained |= is_idle or stored.id not in cluster_map.voters
-        job, intake = self._transfer(cluster_map.version, last_positions(reports)), self._intake
         if self._is_frozen:
             self._note_clock(cluster_map)
+        job, intake = self._transfer(cluster_map.version, last_positions(reports)), self._intake
         others = {name: one for name, one in reports.items() if name != stored.id}
         own = None if job is not None or agreed_positions(others) is None else self.report(reports)
         if intake is None or agreed_positions({**others, stored.id: own}) is None:
@@ -280,7 +281,8 @@ class LocalSteps:
         homes = next_logs.latest_homes(report.homes for report in reports.values() if report)
         if self._is_frozen and self._is_free and intake.prepared != (cluster_map.version, homes):
             flushes = dict(item for one in (*reports.values(), own) if one for item in one.flushes.items())
-            return self._prepare(intake, cluster_map, homes, flushes)
+            losses = next_logs.ranges_with_losses(cluster_map, {**reports, stored.id: own})
+            return self._prepare(intake.prepare(cluster_map, homes, flushes, losses))
         return None
 
     def _note_clock(self, paused: ClusterMap) -> None:
@@ -292,11 +294,11 @@ class LocalSteps:
                 for shard in paused.next_layout.shards_at(self._store.stored.id):
                     disk = self._host.disk(shard.name)
                     disk.note_clock(max(reading_ms, disk.noted_clock_ms))
-            except OSError as failure:
-                log.error("the clock's reading cannot be stored: %s; check the disk of data_dir", failure.strerror)
+            except OSError as failure:  # the pause then fails
+                self._give_up(f"the clock's reading cannot be stored: {failure.strerror}; check the disk of data_dir")
             self._noted_ms = reading_ms
 
-    def _prepare(self, intake: Intake, paused: ClusterMap, homes: dict[int, int], flushes: dict[int, int]) -> Job[None]:
+    def _prepare(self, storing: Job[None]) -> Job[None]:
         """Prepare the new logs. A replica's connection that answers afterwards shows that the records are in the
         datastore that it wrote."""
 
@@ -305,7 +307,7 @@ class LocalSteps:
             unchecked.discard(replica.shard.name)
 
         self._unchecked = {replica.shard.name for replica in self._replicas}
-        yield from intake.prepare(paused, homes, flushes)
+        yield from storing
         for replica in self._replicas:
             replica.add_task(check(replica, self._unchecked))
 
@@ -419,7 +421,8 @@ class LocalSteps:
         if self._has_no_log:
             return report(waits_for="it does not run the replication log", has_failed=True)
         report = partial(report, is_serving=all(map(is_exact, replicas)), is_cleaning=stored.has_leftovers)
-        report = partial(report, incomplete=[one.shard.name for one in replicas if _is_incomplete(one)])
+        incomplete = [one.shard.name for one in replicas if next_logs.is_incomplete(one, in_change=self._takes_part)]
+        report = partial(report, incomplete=incomplete)
         if stored.map is not None and (node := stored.map.layout.nodes.get(stored.id)):
             leading = {one: role for one in replicas if (role := serving_leader(one))}
             led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}

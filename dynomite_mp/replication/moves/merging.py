@@ -8,7 +8,7 @@ The sender repeats a page until it is answered. The leader merges each request o
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from statistics import median_high
 from typing import Final
 
@@ -89,7 +89,7 @@ class Waiting:
     requests: set[tuple[int, int]]
     """The origin and the number of each that is not answered."""
     level: int
-    dropped: set[bytes] = field(default_factory=set)
+    dropped: set[bytes]
 
 
 class Merger:
@@ -102,7 +102,7 @@ class Merger:
 
     @property
     def is_waiting(self) -> bool:
-        return bool(self._waiting)
+        return any(one.requests for one in self._waiting.values())
 
     def on_page(self, address: str, page: Unmerged) -> None:
         node = self._host.log
@@ -115,10 +115,11 @@ class Merger:
         living = len(replica.shard.members) - len(copy.ballot.decision.lost)
         level = AT_ANY if page.are_older and living < replica.shard.majority else AT_MAJORITY
         known = self._waiting.get(address)
-        if known and (known.page.number, known.leader, known.level) == (page.number, leader, level):
+        if known and known.requests and (known.page.number, known.leader, known.level) == (page.number, leader, level):
             return
+        dropped = known.dropped if known and known.page.number == page.number else set()
         requested = {(origin, number) for origin, number, *_ in page.entries}
-        self._waiting[address] = Waiting(page, leader, copy, requested, level)
+        self._waiting[address] = Waiting(page, leader, copy, requested, level, dropped)
         for entry in page.entries:
             origin, *_ = entry
             node.other_origins[origin] = self._on_replies
@@ -131,12 +132,12 @@ class Merger:
                 if (message.origin, number) in waiting.requests:
                     waiting.requests.remove((message.origin, number))
                     waiting.dropped.update(unpack(reply) if reply else ())
-            if not waiting.requests:
-                del self._waiting[address]
-                self._finish(address, waiting)
+                    if not waiting.requests:
+                        self._finish(address, waiting)
 
     def _finish(self, address: str, waiting: Waiting) -> None:
-        """Set aside the writes that could not be merged. If that fails, the sender repeats the page."""
+        """Set aside the writes that could not be merged. If that fails, the sender repeats the page. Their keys stay in
+        `waiting`, because the reply to a repeated request may not name them."""
         page, copy, node = waiting.page, waiting.copy, self._host.log
         writes = (write for _, _, operations, _ in page.entries for one in operations for write in one[WRITES])
         dropped = [write for write in writes if write[COMMAND] and not waiting.dropped.isdisjoint(write[KEYS])]
@@ -146,13 +147,14 @@ class Merger:
         except OSError as failure:
             log.error("writes that cannot be merged cannot be saved: %s; check the disk of data_dir", failure.strerror)
             return
+        del self._waiting[address]
         commit = copy.ballot.log_id, *copy.log.position_at(copy.log.last if waiting.level == AT_ANY else copy.commit)
         self._send(address, Merged(page.number, len(waiting.dropped), commit))
 
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) -> Request:
     """Build the merge request for an entry. Older values go underneath the shard's writes only if it knows all of
-    those. Otherwise its keys stay."""
+    those. Otherwise its keys stay, and the values that differ from them are set aside."""
     _, number, operations, present = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:
@@ -160,4 +162,5 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) 
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, level, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]
-    return Request(number, VALUES, level, 0, additions(copy.datastore, page.source + 1, writes), copy.log.last, 0)
+    payload = additions(copy.datastore, page.source + 1, writes, compares=True)
+    return Request(number, VALUES, level, 0, payload, copy.log.last, 0)

@@ -74,7 +74,7 @@ class Mover:
         self._limits = limits
         self.store = store
         self._contacts = contacts
-        self.steps = LocalSteps(host, limits, store, self._send_to)
+        self.steps = LocalSteps(host, limits, store, self._send_to, self.hears)
         self._answers = Answers(host, limits, self.send)
         self.merger = Merger(host, self.send)
         self.reports: dict[str, Report] = {}  # on the present map, by id

@@ -8,12 +8,12 @@ datacenters' logs, so they send no keys again.
 
 import logging
 import zlib
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, START, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
-from dynomite_mp.protocol.log.moves import Holding
+from dynomite_mp.protocol.log.moves import Holding, Report
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.old_keys import had_log
 from dynomite_mp.replication.datacenters.origins import (
@@ -217,7 +217,21 @@ def note_restored_map(disk_of: Callable[[str], Disk], former: Iterable[str], sha
         log.error("the files of the restored map's shards cannot be written: %s; fix that and restart", failure)
 
 
-def first_ballot(cluster_map: ClusterMap) -> bytes:
-    term = cluster_map.version
-    ballot = Ballot(_log_id(cluster_map), term, is_member=True, remembers=True, floor=(term, 1))
+def is_incomplete(replica: Replica, *, in_change: bool) -> bool:
+    """See Report.incomplete."""
+    if in_change:
+        return replica.copy.ballot.reports_loss
+    exchange = replica.role.exchange if isinstance(replica.role, Leader) else None
+    return replica.copy.ballot.has_lost_writes or (exchange is not None and not exchange.serves)
+
+
+def ranges_with_losses(paused: ClusterMap, reports: Mapping[str, Report | None]) -> Ranges:
+    """Return the tokens whose logs have lost writes in some datacenter, unless an operator has accepted that."""
+    named = ((paused.layout.shards_at(one), report.incomplete) for one, report in reports.items() if report)
+    return union(*(shard.ranges for shards, names in named for shard in shards if shard.name in names))
+
+
+def first_ballot(cluster_map: ClusterMap, *, had_lost_writes: bool) -> bytes:
+    term, log_id = cluster_map.version, _log_id(cluster_map)
+    ballot = Ballot(log_id, term, is_member=True, remembers=True, floor=(term, 1), had_lost_writes=had_lost_writes)
     return ballot.stored()

@@ -64,6 +64,10 @@ def changes_of(world):
 
 
 class MovingLedger(Ledger):
+    def __init__(self, world):
+        super().__init__(world)
+        self._concurrent = {}  # by list: the facts up to its last concurrent write
+
     def excuse_unnamed(self):
         """Call this when dc1 may have lost its log and its table. Both sides have written a key that has failed over
         and was then deleted here, and the manual gives up the side that no longer knows its write."""
@@ -102,13 +106,13 @@ class MovingLedger(Ledger):
     def _taker(self, facts, value=None, **options):
         def take_and_compare(outcome, reply):
             take(outcome, reply)
-            self._excuse_concurrent(value)
+            self._note_concurrent(value)
 
         take = super()._taker(facts, value, **options)
         return take_and_compare
 
-    def _excuse_concurrent(self, element):
-        """A failover or a restore lets two datacenters write a list. If a log overflows, the manual gives up one side.
+    def _note_concurrent(self, element):
+        """A failover or a restore lets two datacenters write a list.
 
         A write is concurrent if its datacenter is missing an element that another one, or a former owner, still has."""
         stores = {one: one.store.keys.values for one in self._world.machines.values()}
@@ -117,8 +121,14 @@ class MovingLedger(Ledger):
             sides = [(owners.get(machine), set(values.get(key, ()))) for machine, values in stores.items()]
             own = [(name, held) for name, held in sides if element in held]
             if any(name != other and theirs - held for name, held in own for other, theirs in sides):
-                self.inexact.add(key[:3])
-                self.excuse(lambda one, key=key: key in (one.key, one.witness and one.witness.key))
+                self._concurrent[key] = [one for one in self.facts if key in (one.key, one.witness and one.witness.key)]
+
+    def excuse_concurrent(self):
+        """The manual gives up one side of such a list only if no log could supply it, and a catch-up has reported the
+        conflict."""
+        for key in sorted(self._concurrent.keys() & self._world.replaced_in_catch_ups):
+            self.inexact.add(key[:3])
+            self.excuse(self._concurrent[key].__contains__)
 
     def _final_values(self):
         self._world.shards = self._world.map.layout.shards["dc1"]
@@ -329,6 +339,7 @@ class MovingDisaster(Disaster):
         gone = self._restored - {one.address for one in world.members}
         self.problems += [one for one in world.misplaced() if one.split()[0] not in gone]
         world.machines = {one.address: one for one in world.members}  # the others run no log
+        self.ledger.excuse_concurrent()
         super()._judge()
         if world.map.nodes != self._wanted.target and not self._has_aborted:
             self.problems.append(f"the change has ended with {world.map}")

@@ -237,6 +237,11 @@ class MovingMachine(Machine):
         for key in keys:
             self.world.writers.setdefault(key, self.datacenter)
 
+    def note_conflict(self, key, kind, outcome):
+        super().note_conflict(key, kind, outcome)
+        if (kind, outcome) == ("value", "the later value wins"):
+            self.world.replaced_in_catch_ups.add(key)
+
     # ---- clients
 
     def hold(self, is_held):
@@ -275,6 +280,7 @@ class MovingWorld(World):
         ]
         self._numbers = itertools.count(len(nodes))
         self.writers = {}  # the datacenter that has first written each key
+        self.replaced_in_catch_ups = set()
         topologies = (Topology.build([replace(one, is_local=one is own) for one in nodes]) for own in nodes)
         self.machines = {topology.local.address: MovingMachine(self, topology) for topology in topologies}
         self._first_map = ClusterMap.of_topology(next(iter(self.machines.values()))._configured)

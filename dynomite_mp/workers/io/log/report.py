@@ -80,7 +80,7 @@ def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
             rows.append(RecoveryRow(name, WAITING, tuple(map(node_id_of, stuck.waits_for)), stuck.reason))
         if ballot.decision.lost:
             rows.append(RecoveryRow(name, DECLARED, tuple(map(node_id_of, ballot.decision.lost))))
-        if ballot.has_lost_writes:
+        if ballot.reports_loss:
             rows.append(RecoveryRow(name, LOSS))
     return tuple(rows)
 

@@ -1,11 +1,15 @@
 """A former owner keeps the moved keys if their new shard is lost just after the switch, and sends them again."""
 
+import errno
+
 import pytest
 
 from dynomite_mp.datastore.redis import store
+from dynomite_mp.protocol.log import entries
 from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.moves import last_copies
-from dynomite_mp.replication.moves.merging import Sender
+from dynomite_mp.replication.moves.merging import Merger, Sender
 from dynomite_mp.replication.moves.status import status_of
 from tests.sim.log import runs
 from tests.sim.log.move_runs import FAULTS
@@ -105,6 +109,29 @@ def test_values_that_are_too_large_for_restore_return_to_a_shard_that_has_forgot
         replica.copy.log.trim(replica.copy.log.last, 0, 1 << 30)
     accept_loss(world)
     assert values_of(world) == dict.fromkeys(KEYS, b"7") | {b"k0": b"later", b"k1": b"later"}
+
+
+def test_a_refused_value_is_set_aside_although_the_first_attempt_fails(monkeypatch):
+    world, _, new = switching(remove=["n0:1"])
+    on_replies, is_first, attempts = Merger._on_replies, iter([True]), []
+
+    def refuse_once(merger, message):
+        if next(is_first, False):
+            message = message._replace(replies=[(number, pack(sorted(KEYS))) for number, _ in message.replies])
+        on_replies(merger, message)
+
+    def set_aside(writes, _are_conflicts):
+        attempts.append({key for write in writes for key in write[entries.KEYS]})
+        if len(attempts) == 1:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Merger, "_on_replies", refuse_once)
+    monkeypatch.setattr(new, "set_aside", set_aside)
+    FAULTS["new_machine"](world, new)()
+    world.run(10)
+    accept_loss(world)
+    failed, repeated = attempts
+    assert failed and repeated == failed
 
 
 def test_a_former_owner_that_is_flushed_while_it_reads_sends_no_deletions(monkeypatch):

@@ -117,3 +117,33 @@ def test_a_removed_node_that_misses_the_next_change_keeps_its_copies():
     returns()
     world.run(10)
     assert old.mover.map == world.map and keys_at(old) == KEYS
+
+
+def test_the_old_value_of_a_key_that_a_client_has_created_again_is_set_aside():
+    world, old, (new,) = at_switch([("dc1", "r0")], [(1, 1)], remove=["n0:1"])
+    starts = [FAULTS["new_machine"](world, one) for one in world.members]
+    returns = FAULTS["kill"](world, old)
+    for start in starts:
+        start()
+    for machine in world.members:
+        restart_with_map(machine)
+    world.run(5)
+    assert runs.ask(new, "INCR", "k0", level="DC_QUORUM") == 1
+    returns()
+    assert_has_all(world)
+    saved = [name[1] for name in world.counts if name[0] == "set aside as a conflict"]
+    assert len(saved) == 1 and b"k0" in saved[0]
+
+
+def test_a_new_owner_keeps_its_copy_while_its_only_source_is_down():
+    world, _, new = switching(remove=["n0:1"])
+    assert world.run(30, world.is_settled), described(world)
+    world.change(add=[("dc1", "r0")], remove=[new.address])
+    newest = list(world.machines.values())[-1]
+    assert world.run(10, lambda: keys_at(newest) == KEYS, every_us=0) and not world.map.is_paused
+    returns = FAULTS["kill"](world, new)
+    world.run(30)
+    assert keys_at(newest) == KEYS
+    returns()
+    assert world.run(30, world.is_settled), described(world)
+    assert (keys_at(newest), world.misplaced()) == (KEYS, [])
