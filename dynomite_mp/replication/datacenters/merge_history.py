@@ -13,11 +13,13 @@ Invariants:
 - the window is replaced only between two transactions.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import KEYS, Entry, Write, entry_of
+from dynomite_mp.protocol.log.messages import REMOTE_PRESENT, REMOTE_WRITES
+from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -34,6 +36,7 @@ EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes
 DROPPED_AT_ONCE: Final = 5000  # writes
 KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
 LOADED_PER_PAUSE: Final = 5000
+LOADED_PER_TURN: Final = 1000  # before a merge; clients get a turn in between
 
 
 class MergeHistory:
@@ -50,6 +53,7 @@ class MergeHistory:
         self._first = 0  # `since` when the window began
         self._last = 0  # the log's end at the last slice
         self._is_wanted = self._has_more_to_forget = False
+        self._unloaded: dict[int, tuple[int, Iterator[tuple[bytes, str]]]] = {}  # by origin: a request and its keys
         self.own_writes = 0  # in the last entry that had any
         self.loaded = 0
         """Counts the writes that were read from the scratch file."""
@@ -140,6 +144,26 @@ class MergeHistory:
             self.window.evict(self._env.limits.history_bytes)
         self._is_wanted = self.window.until < self._copy.log.last
         return not self._is_wanted
+
+    def load_some(self, origin: int, request: Request) -> bool:
+        """Load the history of some more of a request's keys. Return whether all have had their turn.
+
+        Clients wait for all that `look_up` loads, which is little after this. Each key has only one turn, because the
+        keys may not fit into memory together."""
+        number, keys = self._unloaded.pop(origin, (0, iter(())))
+        if not self.window.is_on_disk:
+            return True
+        if number != request.number:
+            writes, deadlines = request.payload[REMOTE_WRITES], request.payload[REMOTE_PRESENT]
+            labels = self._accumulations(writes, deadlines)
+            keys = ((key, labels[key]) for write in writes for key in write[KEYS])
+        until, most_bytes = self.loaded + LOADED_PER_TURN, self._env.limits.history_bytes // KEY_SHARE
+        for key, accumulation in keys:
+            self.loaded += self.window.load(key, most_bytes, accumulation)
+            if self.loaded > until:
+                self._unloaded[origin] = request.number, keys
+                return False
+        return True
 
     @property
     def slice_writes(self) -> int:

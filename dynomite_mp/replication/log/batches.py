@@ -253,7 +253,8 @@ class Batches:
             return self._merges.read_some(request)
         if request.kind == REMOTE:
             assert self._exchange is not None and self.running is not None
-            return self.running.arrivals is not None or self._exchange.has_read_log(origin, request)
+            is_read = self.running.arrivals is not None or self._exchange.has_read_log(origin, request)
+            return is_read and self._exchange.history.load_some(origin, request)
         if request.kind != BLIND or self._is_recent(origin, request):
             return True
         missed = self._missed.get(origin)

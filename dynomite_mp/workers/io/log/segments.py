@@ -10,9 +10,10 @@ import logging
 import os
 import shutil
 import struct
+import threading
 from array import array
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -24,6 +25,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 SEGMENT_BYTES: Final = 4 << 20
 SEGMENTS_LEAST: Final = 4  # that stay on a full disk
+FREED_AT_ONCE: Final = 4  # segments; freeing one takes milliseconds
+FREED_LATER_MOST: Final = 256  # each needs a file descriptor
 SPARE_BYTES: Final = 8 << 20
 NOTES: Final = {"entries": "newest", "outbox": "newest-outbox"}
 HEAD: Final = struct.Struct("<II")
@@ -95,6 +98,20 @@ def damaged_segments(directory: Path, name: str, *, has_crashed: bool) -> list[b
 
 def _first_in(path: Path) -> int:
     return int(path.name.rpartition("-")[2])
+
+
+@contextlib.contextmanager
+def _freed_later(paths: Sequence[Path]) -> Iterator[None]:
+    """Keep these files open while they are deleted, so that a thread frees their space and no client waits for that."""
+    files = contextlib.ExitStack()
+    with contextlib.suppress(OSError):  # the deletion frees the others itself
+        for path in paths:
+            files.enter_context(path.open("rb", buffering=0))
+    try:
+        yield
+    finally:
+        if paths:
+            threading.Thread(target=files.close, name="free segments", daemon=True).start()
 
 
 class SpareSpace:
@@ -184,8 +201,12 @@ class SegmentFiles:
     def _drop(self, start: int, end: int) -> None:
         """Old segments go oldest first and new ones newest first, so that a kill leaves no gap."""
         doomed = self._segments[start:end]
-        for segment in doomed if end < len(self._segments) else reversed(doomed):
-            segment.path.unlink(missing_ok=True)
+        later = [segment.path for segment in doomed[FREED_AT_ONCE:][:FREED_LATER_MOST]]
+        if later and shutil.disk_usage(self._directory).free < sum(one.size_bytes for one in self._segments):
+            later = []  # `first_within` and the next append need that space now
+        with _freed_later(later):
+            for segment in doomed if end < len(self._segments) else reversed(doomed):
+                segment.path.unlink(missing_ok=True)
         del self._segments[start:end]
 
     def append(self, records: Sequence[bytes]) -> None:

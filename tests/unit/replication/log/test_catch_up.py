@@ -1,7 +1,6 @@
 """Datacenters that are lost, replaced, restored, or partitioned for longer than their logs reach, in the simulator."""
 
 import copy
-from collections import Counter
 from random import Random
 
 import pytest
@@ -11,7 +10,6 @@ from dynomite_mp.protocol.log.framing import compressed
 from dynomite_mp.protocol.log.messages import REMOTE, Decide
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import supplier
-from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import call, datacenter_of, datacenters, settled
@@ -184,52 +182,6 @@ def test_memory_does_not_grow_while_a_datacenter_is_down_nor_when_it_returns():
     settled(world)
     assert max(sizes) < 40_000, "450 kB were written"
     assert (stored(one, "k9")[:3], stored(one, "n0")) == (b"dc3", b"150")
-
-
-def test_a_counter_needs_its_history_in_memory_only_for_an_overwrite():
-    world, one, other = datacenters(2, limits=Limits(history_bytes=1 << 20))
-    heal, lengths = isolate(other), []
-    write(one, *[f"SET large {'x' * 60_000}"] * 20)
-    for number in range(100):
-        write(other, *["INCR n", "INCR reset"] if number != 20 else ["SET reset 1000"])
-        write(one, "INCR n", "INCR reset")
-
-    def watch():
-        window = leader(one).exchange.history.window
-        lengths.extend([len(window.keys[b"n"].items)] if window.is_on_disk and b"n" in window.keys else ())
-        totals.add(int(stored(one, "reset")))
-        world.at(200, watch)
-
-    totals = set()
-    watch()
-    heal()
-    settled(world)
-    assert min(lengths) < 40
-    assert not totals.intersection(range(1000, 1080)), "the later increments are repeated on top of the SET"
-    assert (stored(one, "n"), stored(one, "reset")) == (b"199", b"1159")
-
-
-def test_no_transaction_waits_for_the_whole_merge_history(monkeypatch):
-    world, one, *others = datacenters(3, limits=Limits(history_bytes=60_000))
-    heals, note, batches = list(map(isolate, others)), MergeHistory.note, []
-    for number in range(100):
-        write(one, f"INCR n{number % 3}")
-        for other in others:  # the writes of the first one move the history to the disk
-            write(other, f"SET k{number} {'x' * 1000}")
-
-    def counted(history, entry):
-        if history is leader(one).exchange.history:
-            batches.append(leader(one)._batches.running)
-        note(history, entry)
-
-    monkeypatch.setattr(MergeHistory, "note", counted)
-    with monkeypatch.context() as slow:  # so that the whole backlog is there at once
-        slow.setattr(leader(one).exchange, "release", list)
-        for heal in heals:
-            heal()
-        world.run(0.8)
-    settled(world)
-    assert len(batches) > 200 and max(Counter(filter(None, batches)).values(), default=0) < 50
 
 
 def test_a_large_frame_is_compressed_only_if_that_saves_much():

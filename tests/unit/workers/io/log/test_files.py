@@ -5,6 +5,8 @@ import os
 import resource
 import shutil
 import signal
+import threading
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -15,7 +17,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles
-from dynomite_mp.workers.io.log.segments import HEAD, SPARE_BYTES, SegmentFiles
+from dynomite_mp.workers.io.log.segments import FREED_AT_ONCE, HEAD, SPARE_BYTES, SegmentFiles
 from dynomite_mp.workers.io.log.set_aside import set_aside_rows
 
 RECORD_BYTES = 100 - HEAD.size
@@ -259,6 +261,24 @@ def test_trimming_removes_whole_segments_and_never_the_newest(reopen, keep_from,
     records = reopen()
     records.trim(keep_from, least_bytes, most_bytes)
     assert_goes_on(records, reopen, first, 10)
+
+
+def test_a_thread_frees_most_segments_of_a_long_log(reopen, tmp_path, monkeypatch):
+    def open_but_deleted():
+        links = (os.path.realpath(one) for one in Path("/proc/self/fd").iterdir())
+        return sum(one.startswith(str(tmp_path)) and one.endswith("(deleted)") for one in links)
+
+    records, threads = reopen(), []
+    for number in range(11, 42):
+        records.append([record(number)])
+    with monkeypatch.context() as held:
+        held.setattr(threading.Thread, "start", lambda thread: threads.append(thread))
+        records.trim(42, 0, 1 << 20)
+    assert open_but_deleted() == 10 - FREED_AT_ONCE
+    assert_goes_on(records, reopen, 41, 41)
+    (thread,) = threads
+    thread.run()
+    assert open_but_deleted() == 0
 
 
 def test_the_records_leave_as_much_of_the_disk_free_as_they_take(reopen, monkeypatch):

@@ -1,0 +1,79 @@
+"""The merge history of a long outage, which is in a scratch file and is read in slices. In the simulator."""
+
+from collections import Counter
+
+from dynomite_mp.replication.datacenters.merge_history import MergeHistory
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.workers.io.log.scratch import ScratchFile
+from tests.kit.operations import Transaction
+from tests.sim.log.datacenters import datacenters, settled
+from tests.sim.log.runs import send
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import isolate, leader, write
+
+
+def test_a_counter_needs_its_history_in_memory_only_for_an_overwrite():
+    world, one, other = datacenters(2, limits=Limits(history_bytes=1 << 20))
+    heal, lengths = isolate(other), []
+    write(one, *[f"SET large {'x' * 60_000}"] * 20)
+    for number in range(100):
+        write(other, *["INCR n", "INCR reset"] if number != 20 else ["SET reset 1000"])
+        write(one, "INCR n", "INCR reset")
+
+    def watch():
+        window = leader(one).exchange.history.window
+        lengths.extend([len(window.keys[b"n"].items)] if window.is_on_disk and b"n" in window.keys else ())
+        totals.add(int(stored(one, "reset")))
+        world.at(200, watch)
+
+    totals = set()
+    watch()
+    heal()
+    settled(world)
+    assert min(lengths) < 40
+    assert not totals.intersection(range(1000, 1080)), "the later increments are repeated on top of the SET"
+    assert (stored(one, "n"), stored(one, "reset")) == (b"199", b"1159")
+
+
+def test_no_transaction_waits_for_the_whole_merge_history(monkeypatch):
+    world, one, *others = datacenters(3, limits=Limits(history_bytes=60_000))
+    heals, note, batches = list(map(isolate, others)), MergeHistory.note, []
+    for number in range(100):
+        write(one, f"INCR n{number % 3}")
+        for other in others:  # the writes of the first one move the history to the disk
+            write(other, f"SET k{number} {'x' * 1000}")
+
+    def counted(history, entry):
+        if history is leader(one).exchange.history:
+            batches.append(leader(one)._batches.running)
+        note(history, entry)
+
+    monkeypatch.setattr(MergeHistory, "note", counted)
+    with monkeypatch.context() as slow:  # so that the whole backlog is there at once
+        slow.setattr(leader(one).exchange, "release", list)
+        for heal in heals:
+            heal()
+        world.run(0.8)
+    settled(world)
+    assert len(batches) > 200 and max(Counter(filter(None, batches)).values(), default=0) < 50
+
+
+def test_no_transaction_waits_for_the_histories_of_all_its_keys(monkeypatch):
+    world, one, other = datacenters(2, limits=Limits(history_bytes=1 << 20))
+    heal, get, loaded = isolate(other), ScratchFile.get, Counter()
+    write(one, *[f"SET large {'x' * 60_000}"] * 20)
+    write(one, *[f"INCR {{n}}{number % 20}" for number in range(400)])
+    send(other, Transaction(tuple((b"INCR", b"{n}%d" % number) for number in range(20))), "DC_QUORUM", lambda *_: None)
+    world.run(0.1)
+
+    def counted(scratch, *arguments):
+        notes, omitted = get(scratch, *arguments)
+        loaded[leader(one)._batches.running] += len(notes)
+        return notes, omitted
+
+    monkeypatch.setattr(ScratchFile, "get", counted)
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.merge_history.LOADED_PER_TURN", 10)
+    heal()
+    settled(world)
+    assert loaded.total() >= 400 and max(loaded.values()) <= 40
+    assert [stored(one, f"{{n}}{number}") for number in range(20)] == [b"21"] * 20
