@@ -28,7 +28,8 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 
 FLOOR_KEY: Final = RESERVED + b"floor"
-"""The row of the table whose `contains` is what the shard had merged when the table began."""
+"""The row of the table whose `contains` is what the shard had merged when the table began. Its timestamp is the clock
+of the table's first entry."""
 OWN: Final = 0
 """In the table, in place of the shard's origin. A follower does not know that."""
 

@@ -340,7 +340,8 @@ class EntryLog:
                 rows[key] = stored.get(key, Change(0, 0))
         rows = {key: row._replace(marks=marks[key].packed) for key, row in rows.items()}
         if self.changes.span.after == self.changes.span.through:
-            rows[FLOOR_KEY] = Change(0, 0, Marks(contains=page[0].seen).packed)
+            first = self.changes.get([FLOOR_KEY]).get(FLOOR_KEY, Change(0, page[0].clock))  # a rebase keeps older rows
+            rows[FLOOR_KEY] = Change(0, first.timestamp, Marks(contains=page[0].seen).packed)
         return rows
 
     @property

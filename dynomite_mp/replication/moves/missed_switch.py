@@ -10,7 +10,9 @@ look later, and a merge would repeat it. So the values of the written keys are s
 of an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
 
 Invariants:
-- no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us;
+- no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us. Nor is a value
+  that was copied from another restored datacenter, although it has the time of that copy;
+- if neither the log nor the table of changed keys reaches back to the switch, all values are set aside;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
 - a cache's flush goes to every shard, and keeps the values that were stored after it.
@@ -44,10 +46,11 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Mark, Marks
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
-from dynomite_mp.replication.log.ports import Disk, Records
+from dynomite_mp.replication.log.ports import Change, Disk, Records
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
@@ -114,6 +117,23 @@ def _has_clocks(disk: Disk) -> bool:
     """Return whether the log's entries were made for several datacenters."""
     entries = EntryLog(disk)
     return all(one.is_sent or one.seen for one in map(entry_of, entries.read(entries.last, 0)))
+
+
+def _first_clock(entries: EntryLog) -> int:
+    """Return the clock of the log's oldest entry, or 0 if it has none."""
+    return next((entry_of(one).clock for one in entries.read(entries.first, 0)), 0)
+
+
+def _first_named_clock(entries: EntryLog) -> int:
+    """Return the clock of the oldest entry whose keys the log or the table has."""
+    if entries.acknowledged_after + 1 >= entries.first:
+        return _first_clock(entries)
+    return entries.changes.get([FLOOR_KEY]).get(FLOOR_KEY, Change(0, 0)).timestamp
+
+
+def _written_here_us(row: Change) -> int:
+    """Return the time of the key's last write in this datacenter. The row's timestamp may be that of a merge."""
+    return min(row.timestamp, Marks.unpacked(row.marks).writes.get(OWN, Mark(0)).clock)
 
 
 def _records_in(records: Records) -> Iterator[list[bytes]]:
@@ -203,18 +223,8 @@ class OldWrites:
         _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
         if last_elected < entries.last:
             self._outbox_after_us = 0
-        start: bytes | None = b""
-        while start is not None:  # the keys of the entries that the log had no room for
-            rows = entries.changes.page(start, ROWS_AT_ONCE)
-            start = max(rows) + b"\0" if rows else None
-            for key, row in rows.items():
-                if key == ALL_KEYS:
-                    self._add_flush(row.timestamp)
-                elif key.startswith(RESERVED):
-                    continue
-                elif row.timestamp > switched_us or last_elected < row.seq <= entries.last:
-                    self._whole[key] = row.timestamp
-            yield from self._store.pause()
+        if not (self._merges and (entries.first <= 1 or 0 < _first_clock(entries) <= switched_us)):
+            yield from self._collect_table(entries, last_elected)
         for page in entries.pages(0):
             for entry in (one for one in page if one.clock > switched_us or not self._merges):
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
@@ -223,6 +233,23 @@ class OldWrites:
                 self._add(origin, entry.clock, entry.operations, entry.present, after_us)
             yield from self._store.pause()
         self._has_gap |= last_elected < entries.acknowledged_after
+        self._has_gap |= self._merges and entries.acknowledged_after > 0 and _first_named_clock(entries) > switched_us
+
+    def _collect_table(self, entries: EntryLog, last_elected: int) -> Job[None]:
+        """Note the keys of the entries that the log had no room for."""
+        start: bytes | None = b""
+        while start is not None:
+            rows = entries.changes.stored.page(start, ROWS_AT_ONCE)  # with the marks from before a rebase
+            start = max(rows) + b"\0" if rows else None
+            for key, row in rows.items():
+                if key == ALL_KEYS:
+                    self._add_flush(row.timestamp)
+                elif not key.startswith(RESERVED):
+                    timestamp = _written_here_us(row) if self._merges else row.timestamp
+                    if timestamp > self._map.switched_us or last_elected < row.seq <= entries.last:
+                        self._whole[key] = timestamp
+                    self._has_merged |= row.timestamp > self._map.switched_us
+            yield from self._store.pause()
 
     def _set_aside_all(self) -> Job[None]:
         """Save every value, because a damaged log does not name all written keys. Most are just outdated."""

@@ -124,9 +124,9 @@ class MovingLedger(Ledger):
                 self._concurrent[key] = [one for one in self.facts if key in (one.key, one.witness and one.witness.key)]
 
     def excuse_concurrent(self):
-        """The manual gives up one side of such a list only if no log could supply it, and a catch-up has reported the
-        conflict."""
-        for key in sorted(self._concurrent.keys() & self._world.replaced_in_catch_ups):
+        """The manual gives up one side of such a list only if a log is missing writes. A catch-up then reports the
+        conflict, or a leader sets the write aside."""
+        for key in sorted(self._concurrent.keys() & self._world.unmerged):
             self.inexact.add(key[:3])
             self.excuse(self._concurrent[key].__contains__)
 

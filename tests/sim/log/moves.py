@@ -6,7 +6,7 @@ from dataclasses import replace
 from dynomite_mp.datastore.interface import Exchange, StoreOptions
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.membership.topology import Node, Topology
-from dynomite_mp.protocol.log.entries import RESERVED
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED
 from dynomite_mp.protocol.redis.replies import error_line
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import Shard, ShardMap
@@ -240,7 +240,11 @@ class MovingMachine(Machine):
     def note_conflict(self, key, kind, outcome):
         super().note_conflict(key, kind, outcome)
         if (kind, outcome) == ("value", "the later value wins"):
-            self.world.replaced_in_catch_ups.add(key)
+            self.world.unmerged.add(key)
+
+    def set_aside(self, writes, are_conflicts=False):
+        super().set_aside(writes, are_conflicts)
+        self.world.unmerged.update(key for write in writes for key in write[KEYS])
 
     # ---- clients
 
@@ -280,7 +284,7 @@ class MovingWorld(World):
         ]
         self._numbers = itertools.count(len(nodes))
         self.writers = {}  # the datacenter that has first written each key
-        self.replaced_in_catch_ups = set()
+        self.unmerged = set()  # the keys of which a node has reported that it has given up one side
         topologies = (Topology.build([replace(one, is_local=one is own) for one in nodes]) for own in nodes)
         self.machines = {topology.local.address: MovingMachine(self, topology) for topology in topologies}
         self._first_map = ClusterMap.of_topology(next(iter(self.machines.values()))._configured)
