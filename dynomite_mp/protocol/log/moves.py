@@ -193,6 +193,8 @@ class Merged(NamedTuple):
     """The keys whose writes could not be merged."""
     commit: tuple[int, int, int] = (0, 0, 0)
     """The id of the log, and the term and the sequence number of an entry behind the page."""
+    keys: Sequence[bytes] = ()
+    """Those that `dropped` counts."""
 
 
 class Survey(NamedTuple):

@@ -60,6 +60,8 @@ class Sender:
         self.page: Unmerged | None = None
         self.dropped = 0
         """The keys that no merge rule could take, or that the leader's datastore has refused."""
+        self.unmerged: set[bytes] = set()
+        """Their names."""
         self.commits: dict[tuple[int, int], int] = {}
         """The last entry with a page, by the id of its log and its term."""
         self._sent_ms, self._attempts = 0.0, 0
@@ -77,6 +79,7 @@ class Sender:
     def on_merged(self, merged: Merged) -> None:
         if self.page is not None and self.page.number == merged.number:
             self.page, self.dropped = None, self.dropped + merged.dropped
+            self.unmerged.update(merged.keys)
             log_id, term, seq = merged.commit
             self.commits[log_id, term] = seq
 
@@ -149,7 +152,7 @@ class Merger:
             return
         del self._waiting[address]
         commit = copy.ballot.log_id, *copy.log.position_at(copy.log.last if waiting.level == AT_ANY else copy.commit)
-        self._send(address, Merged(page.number, len(waiting.dropped), commit))
+        self._send(address, Merged(page.number, len(waiting.dropped), commit, sorted(waiting.dropped)))
 
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) -> Request:

@@ -12,6 +12,9 @@ of an isolated leader's last entries count whatever its clock has shown. Without
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us. Nor is a value
   that was copied from another restored datacenter, although it has the time of that copy;
+- a value is set aside if the merge may miss one of its writes: if another restored datacenter has written the key
+  (written_keys.py), or if the shard keeps its keys, which may lose to another datacenter's;
+- a renewed key that has expired at the leader follows as a whole value;
 - if neither the log nor the table of changed keys reaches back to the switch, all values are set aside;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
@@ -20,6 +23,7 @@ Invariants:
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from enum import IntEnum
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
@@ -38,15 +42,17 @@ from dynomite_mp.protocol.log.entries import (
     RELOAD,
     RESERVED,
     SOURCE,
+    TIMESTAMP,
     WRITES,
     Operation,
+    Write,
     entry_of,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Mark, Marks
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
@@ -60,6 +66,7 @@ from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
+from dynomite_mp.replication.moves.written_keys import WrittenKeys
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
 
 log = logging.getLogger("dynomite_mp.io")
@@ -73,6 +80,26 @@ class Part(NamedTuple):
 
     shard: Shard
     ranges: Ranges
+
+
+class Content(IntEnum):
+    WRITES = 0
+    VALUES = 1
+    """They travel in place of their keys' writes."""
+    RESULTS = 2
+    """Values whose writes travel."""
+    RENEWED = 3
+    """The same, but each travels too if the leader cannot merge its writes."""
+
+
+class Saved(NamedTuple):
+    """A record of the file. The first fields are those of an UnmergedEntry."""
+
+    origin: int
+    number: int
+    operations: Sequence[Operation]
+    present: dict[bytes, int]
+    content: int = Content.WRITES
 
 
 def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
@@ -131,11 +158,6 @@ def _first_named_clock(entries: EntryLog) -> int:
     return entries.changes.get([FLOOR_KEY]).get(FLOOR_KEY, Change(0, 0)).timestamp
 
 
-def _written_here_us(row: Change) -> int:
-    """Return the time of the key's last write in this datacenter. The row's timestamp may be that of a merge."""
-    return min(row.timestamp, Marks.unpacked(row.marks).writes.get(OWN, Mark(0)).clock)
-
-
 def _records_in(records: Records) -> Iterator[list[bytes]]:
     number = records.first
     while number <= records.last:
@@ -157,34 +179,33 @@ class OldWrites:
         self._merges = len(cluster_map.layout.shards) > 1 and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
-        self._whole: dict[bytes, int] = {}  # keys that travel as values, each with the time of its last write
+        self._keys = WrittenKeys(self._store, cluster_map.switched_us)
         self._has_position = self._has_gap = self._has_merged = False
         self._outbox_after_us = cluster_map.switched_us
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Part] | None = None  # those that have yet to get the file
         self._doubtful: Ranges = EVERYTHING  # the tokens whose writes are set aside
+        self._kept: Ranges = ()  # those whose values are, because their shards have kept this node's keys
         self._next = 0  # of its records
 
     # ---- collecting
 
     def collect(self) -> Job[None]:
-        has_position = self._has_position = yield from self._open()
+        self._has_position = yield from self._open()
         self._file.reset(0)
         for name in self._former:
             yield from self._collect_log(name)
-        if self._has_gap or self._has_merged or self._whole or self._file.last:
+        if self._has_gap or self._has_merged or self._keys.whole or self._file.last:
             yield from self._forget_prepared()
         if self._has_gap:
             yield from self._set_aside_all()
-        origin = _origin_of(self._host.nonce())
-        keys = [key for key, timestamp in self._whole.items() if self._survives(key, timestamp)]
-        for at in range(0, len(keys), PAGE_KEYS_FIRST):
-            now_ms = reading_time_ms(self._host, self._store)
-            writes = yield from self._store.values(keys[at : at + PAGE_KEYS_FIRST], False, now_ms)
-            yield from self._store.verify()
-            writes = writes if has_position else existing(self._store, writes)  # the keys may be lost, and not deleted
-            operations = [(origin, at + 1, self._whole[one[KEYS][0]] + 1, None, [one], AT_QUORUM) for one in writes]
-            self._file.append([pack((origin, at + 1, operations, {}))])
+        written = self._keys
+        yield from self._save({key: at for key, at in written.whole.items() if self._survives(key, at)}, Content.VALUES)
+        if self._merges and not self._store.flush_rules:
+            others = {key: at for key, at in written.own.items() if key not in written.whole}
+            yield from self._save({key: others.pop(key) for key in written.renewed & others.keys()}, Content.RENEWED)
+            yield from self._save(others, Content.RESULTS)
+            yield from self._set_aside_values(list(written.received))
         for name in self._former:
             for page in _records_in(self._host.disk(name).records("outbox")):
                 for origin, requests in map(unpack, page):
@@ -195,6 +216,24 @@ class OldWrites:
                         else:
                             self._add_unexecuted(blind)
                 yield from self._store.pause()
+
+    def _values_of(self, keys: Sequence[bytes]) -> Job[Sequence[Write]]:
+        writes = yield from self._store.values(keys, False, reading_time_ms(self._host, self._store))
+        yield from self._store.verify()
+        return writes if self._has_position else existing(self._store, writes)  # the keys may be lost, and not deleted
+
+    def _save(self, times: Mapping[bytes, int], content: Content) -> Job[None]:
+        """Append the values of those keys to the file, each just behind the time of its last write."""
+        origin, keys = _origin_of(self._host.nonce()) if times else 0, sorted(times)
+        for at in range(0, len(keys), PAGE_KEYS_FIRST):
+            writes = yield from self._values_of(keys[at : at + PAGE_KEYS_FIRST])
+            operations = [(origin, at + 1, times[one[KEYS][0]] + 1, None, [one], AT_QUORUM) for one in writes]
+            self._file.append([pack((origin, at + 1, operations, {}, int(content)))])
+
+    def _set_aside_values(self, keys: Sequence[bytes]) -> Job[None]:
+        for at in range(0, len(keys), PAGE_KEYS_FIRST):
+            if (writes := (yield from self._values_of(keys[at : at + PAGE_KEYS_FIRST]))) and self._host.log is not None:
+                self._host.log.set_aside(writes, are_conflicts=True)
 
     def _forget_prepared(self) -> Job[None]:
         """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
@@ -207,7 +246,7 @@ class OldWrites:
     def _add_unexecuted(self, blind: Operation) -> None:
         """Keep the overwrites of an outbox that are later than the switch and than their keys' values."""
         origin, number, timestamp, reply, writes, source = blind
-        if later := [one for one in writes if timestamp > self._whole.get(one[KEYS][0], self._outbox_after_us)]:
+        if later := [one for one in writes if timestamp > self._keys.whole.get(one[KEYS][0], self._outbox_after_us)]:
             self._file.append([pack((origin, number, [(origin, number, timestamp, reply, later, source)], {}))])
 
     def _open(self) -> Job[bool]:
@@ -244,11 +283,13 @@ class OldWrites:
             for key, row in rows.items():
                 if key == ALL_KEYS:
                     self._add_flush(row.timestamp)
-                elif not key.startswith(RESERVED):
-                    timestamp = _written_here_us(row) if self._merges else row.timestamp
-                    if timestamp > self._map.switched_us or last_elected < row.seq <= entries.last:
-                        self._whole[key] = timestamp
+                elif key.startswith(RESERVED):
+                    continue
+                elif self._merges:
+                    self._keys.note_row(key, row)
                     self._has_merged |= row.timestamp > self._map.switched_us
+                elif row.timestamp > self._map.switched_us or last_elected < row.seq <= entries.last:
+                    self._keys.note_whole(key, row.timestamp)
             yield from self._store.pause()
 
     def _set_aside_all(self) -> Job[None]:
@@ -276,20 +317,25 @@ class OldWrites:
     def _add(
         self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int], after_us: int
     ) -> None:
-        found = []
-        for own, request, timestamp, reply, writes, source in operations:
-            if timestamp <= after_us or source in (FROM_REMOTE, FROM_REMOTE_VALUE):
-                self._has_merged |= timestamp > after_us and bool(writes)
+        found, written = [], self._keys
+        for operation in (one for one in operations if one[TIMESTAMP] > after_us):
+            own, request, timestamp, reply, writes, source = operation
+            if source in (FROM_REMOTE, FROM_REMOTE_VALUE):
+                self._has_merged |= bool(writes)
+                if self._merges:
+                    written.note_remote(operation)
                 continue
             if any(write[KIND] == OVERWRITE and not write[KEYS] for write in writes):
                 self._add_flush(timestamp)
             changes = (whole for whole in writes if whole[KIND] < CHECKPOINT)
             parts = [one for whole in changes for one in self._store.by_key(whole) if one[KEYS]]
             parts = [one for one in parts if self._survives(one[KEYS][0], timestamp)]
-            for kind, _, (key, *_), *_ in parts:
-                if kind == RELOAD or key in self._whole or not (self._merges or kind == EXPECT):
-                    self._whole[key] = max(timestamp, self._whole.get(key, 0))
-            parts = [one for one in parts if self._merges and one[KEYS][0] not in self._whole]
+            for part in parts:
+                kind, key = part[KIND], part[KEYS][0]
+                written.note_own(part, timestamp, present.get(key, 0))
+                if kind == RELOAD or key in written.whole or not (self._merges or kind == EXPECT):
+                    written.note_whole(key, timestamp)
+            parts = [one for one in parts if self._merges and one[KEYS][0] not in written.whole]
             if not (self._merges or self._has_position):
                 parts = [one for one in writes if one[KEYS] and one[COMMAND] and one[KIND] != EXPECT]
             if parts:
@@ -314,7 +360,7 @@ class OldWrites:
                 self._read_page(*self._shards[0])
         if self._shards:
             self.sender.send(now_ms, list(leaders_of(self._shards[0].shard, layout, reports)))
-        return not self._shards and (not self._doubtful or self._set_aside_page())
+        return not self._shards and (not (self._doubtful or self._kept) or self._set_aside_page())
 
     def _choose_shards(self, reports: Mapping[str, Report | None]) -> bool:
         """Return False until the receiver is known. A shard that keeps this node's keys has the writes. One that keeps
@@ -329,6 +375,7 @@ class OldWrites:
             return False
         self._doubtful = union(*(one.ranges for one in kept if len(one.members) > 1 and one.name not in replicas))
         unsent = union(self._doubtful, *(one.shard.ranges for one in held))
+        self._kept = () if self._store.flush_rules else union(*(one.shard.ranges for one in held))
         parts = [Part(shard, without(shard.ranges, unsent)) for shard in layout.shards[receiver]]
         parts += [part for one in held for part in _sources_of(self._map, one)]
         self._shards = [part for part in parts if part.ranges]
@@ -338,21 +385,27 @@ class OldWrites:
         """Return whether none is left. A restart sets them aside again."""
         self._next = max(self._next, self._file.first)
         if self._next <= self._file.last and (node := self._host.log) is not None:
-            records = self._file.read(self._next, READ_BYTES)
-            operations = (one for _, _, own, _ in map(unpack, records) for one in own)
-            owns = self._host.keys_in(self._doubtful)
-            if writes := [write for one in operations for write in _owned(one, owns)[WRITES]]:
-                node.set_aside(writes)
+            records = [Saved(*unpack(one)) for one in self._file.read(self._next, READ_BYTES)]
+            travelling = [one for one in records if one.content <= Content.VALUES]
+            values = [one for one in records if one.content >= Content.VALUES]
+            for own, ranges, are_conflicts in (travelling, self._doubtful, False), (values, self._kept, True):
+                owns, operations = self._host.keys_in(ranges), (one for saved in own for one in saved.operations)
+                if writes := [write for one in operations for write in _owned(one, owns)[WRITES]]:
+                    node.set_aside(writes, are_conflicts)
             self._next += len(records)
         return self._next > self._file.last
 
     def _read_page(self, shard: Shard, ranges: Ranges) -> None:
         records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(ranges)
-        self._next += len(records)
         entries: list[UnmergedEntry] = []
-        for origin, number, operations, present in map(unpack, records):
-            if own := [part for one in operations if (part := _owned(one, owns))[WRITES]]:
-                entries.append((origin, number, own, present))
+        for origin, number, operations, present, content in (Saved(*unpack(one)) for one in records):
+            if content == Content.RENEWED:
+                if entries:  # the reply to those may name its keys
+                    break
+                operations = [one for one in operations if one[WRITES][0][KEYS][0] in self.sender.unmerged]
+            own = [part for one in operations if (part := _owned(one, owns))[WRITES]]
+            entries += [(origin, number, own, present)] if own and content != Content.RESULTS else []
+            self._next += 1
         if entries:
             source = _origin_of(self._datacenter, self._map.switched_us)
             self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries))

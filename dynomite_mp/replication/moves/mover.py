@@ -340,7 +340,8 @@ class Mover:
         after, me = told if told.version > before.version else before, stored.id
         claimed = after.participants.get(target)
         if claimed is not None and me not in after.layout.nodes and me not in after.participants:
-            is_free = (target in after.layout.nodes and not stored.pinned) or not was_member
+            has_same_peers = len(self._configured.ids.keys() & {node.address for node in after.nodes}) > 1
+            is_free = (target in after.layout.nodes and (has_same_peers or not stored.pinned)) or not was_member
             me = target if is_free and (claimed.dc, claimed.rack) == (self._local.dc, self._local.rack) else me
             if not is_free:
                 return  # it is a cluster of its own, which another one has been told to add

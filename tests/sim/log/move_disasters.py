@@ -67,6 +67,7 @@ class MovingLedger(Ledger):
     def __init__(self, world):
         super().__init__(world)
         self._concurrent = {}  # by list: the facts up to its last concurrent write
+        self.outdated = []  # the facts of nodes that had missed a switch
 
     def excuse_unnamed(self):
         """Call this when dc1 may have lost its log and its table. Both sides have written a key that has failed over
@@ -123,10 +124,13 @@ class MovingLedger(Ledger):
             if any(name != other and theirs - held for name, held in own for other, theirs in sides):
                 self._concurrent[key] = [one for one in self.facts if key in (one.key, one.witness and one.witness.key)]
 
-    def excuse_concurrent(self):
+    def excuse_unmerged(self):
         """The manual gives up one side of such a list only if a log is missing writes. A catch-up then reports the
-        conflict, or a leader sets the write aside."""
-        for key in sorted(self._concurrent.keys() & self._world.unmerged):
+        conflict, or a leader sets the write aside. A write after a missed switch may be set aside too."""
+        saved = [one for one in self.lost(self.outdated) if one.key in self._world.saved]
+        self.inexact.update(one.key[:3] for one in saved)
+        self.excuse(saved.__contains__)
+        for key in sorted(self._concurrent.keys() & (self._world.replaced | self._world.saved)):
             self.inexact.add(key[:3])
             self.excuse(self._concurrent[key].__contains__)
 
@@ -204,6 +208,8 @@ class MovingDisaster(Disaster):
             new = self.ledger.facts[count:]
             if machine.address in self._restored and machine not in self.world.members:
                 self.ledger.excuse(lambda fact: fact in new)
+            if (machine.stored.map.generation if machine.stored.map else 0) < self.world.map.generation:
+                self.ledger.outdated += new
             if is_unordered:
                 self.ledger.excuse(lambda fact: fact in new and fact.value is None)
 
@@ -339,7 +345,7 @@ class MovingDisaster(Disaster):
         gone = self._restored - {one.address for one in world.members}
         self.problems += [one for one in world.misplaced() if one.split()[0] not in gone]
         world.machines = {one.address: one for one in world.members}  # the others run no log
-        self.ledger.excuse_concurrent()
+        self.ledger.excuse_unmerged()
         super()._judge()
         if world.map.nodes != self._wanted.target and not self._has_aborted:
             self.problems.append(f"the change has ended with {world.map}")

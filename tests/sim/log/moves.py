@@ -240,11 +240,11 @@ class MovingMachine(Machine):
     def note_conflict(self, key, kind, outcome):
         super().note_conflict(key, kind, outcome)
         if (kind, outcome) == ("value", "the later value wins"):
-            self.world.unmerged.add(key)
+            self.world.replaced.add(key)
 
     def set_aside(self, writes, are_conflicts=False):
         super().set_aside(writes, are_conflicts)
-        self.world.unmerged.update(key for write in writes for key in write[KEYS])
+        self.world.saved.update(key for write in writes for key in write[KEYS])
 
     # ---- clients
 
@@ -284,7 +284,7 @@ class MovingWorld(World):
         ]
         self._numbers = itertools.count(len(nodes))
         self.writers = {}  # the datacenter that has first written each key
-        self.unmerged = set()  # the keys of which a node has reported that it has given up one side
+        self.replaced, self.saved = set(), set()  # the keys that a catch-up has reported, and those set aside
         topologies = (Topology.build([replace(one, is_local=one is own) for one in nodes]) for own in nodes)
         self.machines = {topology.local.address: MovingMachine(self, topology) for topology in topologies}
         self._first_map = ClusterMap.of_topology(next(iter(self.machines.values()))._configured)

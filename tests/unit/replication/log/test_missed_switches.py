@@ -3,9 +3,11 @@
 import pytest
 
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.moves.cluster_map import MapNode
+from dynomite_mp.replication.moves.ports import Stored
 from tests.sim.log.moves import MovingWorld
 from tests.sim.log.runs import ask
-from tests.unit.replication.log.test_restored_datacenters import apart, expected, settle, start, stop
+from tests.unit.replication.log.test_restored_datacenters import apart, empty, expected, settle, start, stop
 
 
 def write(machine, *texts):
@@ -51,7 +53,7 @@ def test_what_two_restored_datacenters_copy_from_each_other_undoes_no_write(fill
     write(third, "SET own v", *[f"SET filler {'x' * 1000}"] * filler, "DEL filler", "INCR count")
     heal()
     assert settle(world) == wanted | {b"own": b"v", b"count": b"11"}
-    assert set_aside_in(world) == []
+    assert not [one for one in set_aside_in(world) if any(key in one for key in (b"old", b"new", b"created"))]
 
 
 @pytest.mark.parametrize("has_overflowed", [False, True], ids=["the table names them", "it has overflowed too"])
@@ -74,3 +76,80 @@ def test_the_writes_that_an_old_log_has_dropped_are_merged_or_set_aside(has_over
     missing = added.keys() - keys.keys()
     assert (bool(missing), bool(saved)) == (has_overflowed, has_overflowed)
     assert [key for key in missing if key not in saved] == []
+
+
+def changed(*remote):
+    """Return a world that has grown, and the copies of its other datacenters from before that."""
+    world = MovingWorld(1, 1, remote=remote, delay_ms=10)
+    world.start()
+    first, *others = world.members
+    write(first, "SET gone v", "SET session v EX 25", "RPUSH cart a", "EXPIRE cart 25", "SET deleted v EX 25")
+    settle(world)
+    copies = {one: copy_of(one)[one] for one in others}
+    world.change(add=[("dc1", "r0")])
+    write(first, "INCRBY count 10")
+    settle(world)
+    return world, copies
+
+
+def test_the_writes_of_a_lost_datacenter_survive_in_another_restored_one():
+    world, copies = changed((1, 1), (1, 1))
+    heal, (second, _) = restore(world, copies), copies
+    write(second, "SET new v", "INCR count", "DEL gone")
+    world.run(1)
+    stop(world, "dc2")
+    start([second], empty([second]))
+    heal()
+    keys = settle(world)
+    assert (keys[b"new"], keys[b"count"], b"gone" in keys) == (b"v", b"10", False)
+    assert any(b"count" in one for one in set_aside_in(world))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_writes_in_two_restored_datacenters_keep_their_order(order):
+    world, copies = changed((1, 1), (1, 1))
+    heal, (one, other) = restore(world, copies), list(copies)[::order]
+    write(one, "RPUSH jobs a b", "SET brief v", "INCR count")
+    world.run(1)
+    write(other, "LPOP jobs", "EXPIRE brief 900", "INCR count")
+    world.run(1)
+    heal()
+    keys = settle(world)
+    assert (keys[b"jobs"], keys[b"count"]) == ([b"b"], b"12")
+    assert all(rack[b"brief"][1] for rack in world.contents(None).values())
+
+
+def test_a_key_that_a_restored_datacenter_has_renewed_returns_whole():
+    world, copies = changed((1, 1))
+    heal, (second,) = restore(world, copies), copies
+    write(second, "EXPIRE session 900", "RPUSH cart b", "PERSIST cart", "SET own v EX 2", "EXPIRE own 900")
+    write(second, "EXPIRE deleted 900")
+    write(world.members[0], "DEL deleted")
+    world.run(25)
+    heal()
+    assert settle(world) == {b"gone": b"v", b"count": b"10", b"session": b"v", b"cart": [b"a", b"b"], b"own": b"v"}
+
+
+def test_a_node_from_before_the_first_change_joins_although_its_address_was_added_again():
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    world.start()
+    first, second = world.members
+    write(first, "SET deleted v")
+    settle(world)
+    keys, files, _ = copy_of(second)[second]
+    pinned = Stored(id=second.mover.id, pinned=world.map.nodes)
+    world.change(remove=["dc2"])
+    write(first, "DEL deleted")
+    settle(world)
+    again = MapNode("n1:1#2", "dc2", "r0", "n1", 1, (0,))
+    second.kill()
+    second.stop_store()
+    second._contacts = [first.address]
+    start([second], empty([second]))
+    world.order(world.map.begun((*world.map.nodes, again), [], 0, 77), first)
+    settle(world)
+    second._contacts = ()
+    heal = restore(world, {second: (keys, files, pinned)})
+    write(second, "SET own v")
+    heal()
+    assert settle(world) == {b"own": b"v"}

@@ -1,0 +1,85 @@
+"""The keys that were written in an old generation after the switch, and which of them must travel as whole values.
+
+Several restored datacenters may have exchanged writes there. Each sends only its own, in no order with the others'.
+
+    a command has no merge rule, or only the table names the key     the whole value travels
+    another datacenter has overwritten the key                       the same, because that one may be lost
+    a write here has followed another datacenter's, and the          the same
+      order of the two matters
+    another datacenter has written the key in any way                its value is also set aside
+"""
+
+from collections.abc import Sequence
+
+from dynomite_mp.datastore.interface import EXPIRY, Datastore
+from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
+    EXPECT,
+    FROM_REMOTE,
+    KEYS,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    Operation,
+    Write,
+    unpack,
+)
+from dynomite_mp.replication.datacenters.marks import OWN, VALUE_KEY, VALUE_MARKS, Mark, Marks
+from dynomite_mp.replication.log.ports import Change
+
+
+class WrittenKeys:
+    def __init__(self, store: Datastore, switched_us: int) -> None:
+        self._store = store
+        self._switched_us = switched_us
+        self.whole: dict[bytes, int] = {}
+        """The keys that travel as values, each with the time of its last write."""
+        self.own: dict[bytes, int] = {}
+        """The same for all keys that the entries have written here."""
+        self.renewed: set[bytes] = set()
+        """Those of them whose deadlines were replaced."""
+        self.received: dict[bytes, str] = {}
+        """The keys of other datacenters' writes, each with the name from Datastore.accumulates if all have the same."""
+
+    def note_whole(self, key: bytes, timestamp: int) -> None:
+        self.whole[key] = max(timestamp, self.whole.get(key, 0))
+
+    def note_own(self, write: Write, timestamp: int, deadline_ms: int) -> None:
+        """`deadline_ms` is the key's deadline before the write's entry."""
+        if write[KIND] == EXPECT:
+            return
+        key = write[KEYS][0]
+        self.own[key] = max(timestamp, self.own.get(key, 0))
+        if deadline_ms > 0 and write[KIND] == MODIFY and self._store.conflicts().kind(write) == EXPIRY:
+            self.renewed.add(key)
+        if key in self.received and self.received[key] != (self._store.accumulates(write) or None):
+            self.note_whole(key, timestamp)
+
+    def note_remote(self, operation: Operation) -> None:
+        """Note a merge that is later than the switch. A catch-up gives its own time even to old values."""
+        _, _, timestamp, reply, writes, source = operation
+        if source == FROM_REMOTE:
+            changes = (one for one in writes if one[KIND] < CHECKPOINT and one[KIND] != EXPECT)
+            self._note_commands([part for one in changes for part in self._store.by_key(one) if part[KEYS]], timestamp)
+        elif not (fields := unpack(reply) if reply else ())[VALUE_KEY:]:
+            self.received |= {key: "" for write in writes for key in write[KEYS]}
+        elif self._has_later_write(Marks.unpacked(fields[VALUE_MARKS])):
+            self.received[fields[VALUE_KEY]] = ""
+
+    def _note_commands(self, writes: Sequence[Write], timestamp: int) -> None:
+        for write in writes:
+            key, name = write[KEYS][0], self._store.accumulates(write)
+            self.received[key] = name if self.received.get(key, name) == name else ""
+            if write[KIND] == OVERWRITE or key in self.whole:
+                self.note_whole(key, timestamp)
+
+    def note_row(self, key: bytes, row: Change) -> None:
+        """Note a row of a table with marks. Its timestamp may be that of a merge."""
+        marks = Marks.unpacked(row.marks)
+        if (timestamp := min(row.timestamp, marks.writes.pop(OWN, Mark(0)).clock)) > self._switched_us:
+            self.note_whole(key, timestamp)
+        if self._has_later_write(marks):
+            self.received[key] = ""
+
+    def _has_later_write(self, marks: Marks) -> bool:
+        return any(mark.clock > self._switched_us for mark in marks.writes.values())
