@@ -78,7 +78,7 @@ class FillSources:
 
     def _has_reachable_keys(self, shipper: Shipper) -> bool:
         statuses = (self._env.peers.status_of(one, shipper.remote.shard.name) for one in shipper.remote.shard.members)
-        return any(one and one.log_id and one.position > START for one in statuses)
+        return any(one and (one.remains or (one.log_id and one.position > START)) for one in statuses)
 
     def choice_between(self, sources: Collection[Shipper]) -> Diagnosis:
         """Offer the choice between keys without a position and the sources that may be missing their writes."""

@@ -47,7 +47,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
-from dynomite_mp.replication.log.rebase import continue_empty, read_origins, rebase, trim
+from dynomite_mp.replication.log.rebase import continue_empty, has_unsent_entries, read_origins, rebase, trim
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 log = logging.getLogger("dynomite_mp.io")
@@ -185,14 +185,14 @@ class Leader:
             yield from self._execute(self._batches.execute())
 
     def _begin(self) -> Job[None]:
-        copy = self._copy
+        copy, env = self._copy, self._env
         if not copy.has_position and (copy.remains or not self.is_elected):
             yield from read_origins(copy)
         if self.is_elected:
             yield from continue_empty(self._env, copy, self.term)
             has_lost_position = not copy.has_position
             needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
-            if needs_rebase and not (yield from rebase(self._env, copy, self._source)):
+            if (needs_rebase or has_unsent_entries(env, copy)) and not (yield from rebase(env, copy, self._source)):
                 return
             if self.exchange is not None:
                 yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)

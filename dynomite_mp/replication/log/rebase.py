@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS
+from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains, Role, isolated_term, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
@@ -57,6 +57,16 @@ def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
     copy.origins = copy.origins_with(({slot(Slot.EXPIRED): epoch << SEQ_BITS | copy.log.last + 1},))
     copy.contents = Contents.EXACT
     yield from copy.save()
+
+
+def has_unsent_entries(env: Environment, copy: LocalCopy) -> bool:
+    """Return whether the log's end is from a leader whose seeds omitted the datacenters that follow this log. Its
+    entries have no clocks, so only a rebase can tell those datacenters that they are missing writes."""
+    _, elected = copy.log.position_at(copy.log.last)
+    ends = (seq for seq in {elected, copy.log.last} if seq >= copy.log.first)
+    entries = (entry_of(one) for seq in ends for one in copy.log.read(seq, 0))
+    is_followed = bool(env.remote) and any(remote_origins(copy.origins).values())
+    return is_followed and not all(one.clock or one.is_sent or one.seen for one in entries)
 
 
 def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:

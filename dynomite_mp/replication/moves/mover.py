@@ -18,7 +18,6 @@ from typing import Any, Final
 
 from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.topology import Topology
-from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import (
     Abstention,
     Accept,
@@ -47,7 +46,7 @@ from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
-from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of
+from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
 
@@ -146,10 +145,13 @@ class Mover:
     @property
     def omitted(self) -> list[str]:
         """Without a map: the ids of running nodes that its seeds omit, if they could serve its keys without it."""
-        if not self._unlisted or self.map.version:
-            return []
-        running = [one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS]
-        return outnumbering(self._configured.layout, self._local.dc, running)
+        return outnumbering(self._configured.layout, self._local.dc, running) if (running := self.unlisted) else []
+
+    @property
+    def unlisted(self) -> list[str]:
+        """Without a map: the ids of the running nodes with keys that list this one, and that its seeds may omit."""
+        running = (one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS)
+        return [] if self.map.version else list(running)
 
     def _note_excluding(self) -> None:
         """Note the peers that exclude this node. Nothing syncs a rack that was added only to its own nodes' seeds. Once
@@ -165,7 +167,7 @@ class Mover:
         def has_leaders(address: str) -> bool:
             datacenter = nodes[self._configured.ids[address]].dc
             shards = node.remote.get(datacenter, node.shards) if node is not None else ()
-            return node is None or all(any(map(_can_fill, node.statuses(shard).values())) for shard in shards)
+            return node is None or all(any(map(can_fill, node.statuses(shard).values())) for shard in shards)
 
         self.excluding = {
             address
@@ -491,9 +493,3 @@ def described(cluster_map: ClusterMap) -> str:
     if cluster_map.target:
         return "requests are paused for the switch" if cluster_map.is_paused else "keys are being copied"
     return f"{len(cluster_map.nodes)} nodes, no change is under way"
-
-
-def _can_fill(status: Status) -> bool:
-    """Return whether a remote shard can sync from this leader, which must have its keys and a named origin."""
-    remote = None if status.remote is None else known(RemoteStatus, status.remote)
-    return status.role is Role.LEADER and (remote is None or (bool(remote.origin) and not remote.is_filling))

@@ -8,6 +8,7 @@ import zlib
 from collections.abc import Iterable, Mapping
 
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
 
@@ -40,3 +41,9 @@ def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:
     before, after = layout_of(pinned, 0), ClusterMap.of_topology(topology).layout
     has_moved = before.ranges_of(me) != after.ranges_of(member_of(topology.local))
     return has_moved or bool(differing(rings_of(before), rings_of(after)))
+
+
+def can_fill(status: Status) -> bool:
+    """Return whether a remote shard can sync from this leader, which must have its keys and a named origin."""
+    remote = None if status.remote is None else known(RemoteStatus, status.remote)
+    return status.role is Role.LEADER and (remote is None or (bool(remote.origin) and not remote.is_filling))

@@ -62,7 +62,8 @@ def selected(nodes: Nodes, names: Iterable[str]) -> list[MapNode]:
 
 
 def check_copies(current: ClusterMap, lost: Collection[MapNode], target: Nodes) -> None:
-    """Raise TopologyError if some keys that the change needs are only on lost nodes."""
+    """Raise TopologyError if some keys that the change needs are only on lost nodes, or if a shard could not exchange
+    its last writes with another datacenter. That takes a majority."""
     layout, members = current.layout, {current.layout.members[node.id] for node in lost}
     living = {node.dc for node in current.nodes if node not in lost}
     for name, shards in layout.shards.items():
@@ -72,6 +73,12 @@ def check_copies(current: ClusterMap, lost: Collection[MapNode], target: Nodes) 
                 raise TopologyError(
                     f"in datacenter {name}, the keys of shard {shard.name} are only on {owners}",
                     "start one of these nodes, if need be with an empty disk, or declare the whole datacenter lost",
+                )
+        for shard in shards if name in living and len(living) > 1 else ():
+            if len(set(shard.members) - members) < shard.majority:
+                raise TopologyError(
+                    f"in datacenter {name}, shard {shard.name} would have no majority to exchange its last writes",
+                    "first start an empty node at a lost one's address, or stop that datacenter and declare it lost",
                 )
 
 

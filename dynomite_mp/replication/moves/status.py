@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from dynomite_mp.protocol.log.moves import Report
+from dynomite_mp.protocol.log.moves import OMITS_DATACENTER, Report
+from dynomite_mp.replication.log.shards import datacenter_of
 from dynomite_mp.replication.moves.mover import Mover
 from dynomite_mp.replication.moves.review import action_of
 
@@ -96,6 +97,11 @@ def alerts_of(mover: Mover) -> list[str]:
         return [
             f"`dyn_seeds` lacks running nodes that have keys and list this one ({', '.join(omitted[:3])}), so this "
             "node serves no keys; correct it and restart this node. If you are removing those nodes, stop them"
+        ]
+    if names := sorted(set(map(datacenter_of, mover.unlisted)) - mover.map.layout.shards.keys()):
+        return [
+            f"{OMITS_DATACENTER} {', '.join(names)}, so that gets no writes while this node "
+            "leads; correct it and restart this node. If you are removing that datacenter, stop it"
         ]
     if mover.was_removed:
         return ["this node has been removed from the cluster and serves no keys; stop it"]

@@ -105,6 +105,18 @@ def test_the_old_keys_stay_if_the_other_datacenter_has_lost_its_own():
     assert settle(world) == expected(deleted=b"old", changed=b"old")
 
 
+def test_an_empty_datacenter_waits_for_restored_replicas_that_have_no_leader():
+    world, copies = changed((3, 1))
+    (emptied, *others), (restored, *late) = stop(world, "dc1"), stop(world, "dc2")
+    start(others, empty(others), with_files=False)
+    start([emptied], empty([emptied]), with_files=False)
+    start([restored], copies)
+    world.run(6)
+    assert "nothing was executed" in ask(emptied, "GET", "changed0").text
+    start(late, copies)
+    assert settle(world) == expected(deleted=b"old", changed=b"old")
+
+
 def test_an_empty_datacenter_is_no_source_while_a_whole_one_is_away():
     world, copies = changed((1, 1), (1, 1))
     away, (restored,), emptied = stop(world, "dc1"), stop(world, "dc2"), stop(world, "dc3")
