@@ -22,6 +22,14 @@ LIBRARIES_FILE = "functions.json"  # in the data directory
 SYSTEM_DIRECTORIES = ("/", "/dev/shm", "/etc", "/home", "/opt", "/run", "/tmp", "/var", "/var/lib", "/var/tmp")
 
 
+def log_directory(data_dir: Path) -> Path:
+    return data_dir / "log"
+
+
+def has_run_log(data_dir: Path) -> bool:
+    return any(log_directory(data_dir).glob("*/ballot"))
+
+
 class UnusableDirectory(DynomiteError):
     """A directory of the node cannot be made or must not be used."""
 

@@ -20,11 +20,12 @@ from dynomite_mp.ipc.bulletin import LOSS, Bulletin
 from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.metrics.node import read_cluster
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.supervisor.boot import Boot
 from dynomite_mp.supervisor.restart_policy import Exit
 from dynomite_mp.workers.cluster_view import read_stored
-from dynomite_mp.workers.io.log.files import ShardFiles, log_directory, shards_in
+from dynomite_mp.workers.io.log.files import ShardFiles, shards_in
 
 LAST_WORDS_BYTES = 1000
 

@@ -8,10 +8,11 @@ from dynomite_mp.membership.gossip.record import is_wildcard
 from dynomite_mp.membership.profiles import is_name
 from dynomite_mp.membership.view import configured_topology
 from dynomite_mp.node.identity import Location, NodeIdentity
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.workers.cluster_view import read_stored
 from dynomite_mp.workers.gossip.sockets import own_address_towards
-from dynomite_mp.workers.io.log.files import identity_of, log_directory, mark_as_copies
+from dynomite_mp.workers.io.log.files import identity_of, mark_as_copies
 
 log = logging.getLogger("dynomite_mp.supervisor")
 

@@ -3,6 +3,7 @@
     the file has a map                           its nodes; a node that is no member sees only itself
     the setting `join` is given                  only this node, or the pinned nodes if the file has any
     the file has pinned nodes, which contradict  the pinned nodes, because the keys are stored by them
+    only pinned datacenters need the node's log  the pinned nodes, because the log has writes for them
 
 The first io worker writes the file, and then has gossip send its snapshot again. Every worker reads the file anew for
 each snapshot.
@@ -20,8 +21,9 @@ from dynomite_mp.membership.gossip.snapshot import NodeRow, is_secured
 from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.membership.view import ClusterView
+from dynomite_mp.node.paths import has_run_log
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, layout_of
-from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.pinning import abandoned, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 
 MAP_FILE: Final = "cluster-map.json"
@@ -58,6 +60,8 @@ class ClusterViews:
         self.told = ClusterView.configured(config)
         """By gossip, or else by the configuration."""
         self.stored = Stored()
+        self.kept: list[str] = []
+        """The datacenters that stay in the view although `told` omits them."""
         self.view = self.take()
 
     @property
@@ -76,13 +80,16 @@ class ClusterViews:
         self.told = told = ClusterView.from_snapshot(snapshot) if snapshot else self.told
         self.stored = stored = read_stored(self._data_dir)
         has_no_seeds = bool(self._config.join) and len(told.rows) == 1  # alone, a clone would meet no peer
+        is_hiding = bool(stored.pinned) and (has_no_seeds or would_hide_keys(stored.pinned, stored.id, told.topology))
+        omitted = [] if stored.map or is_hiding else abandoned(stored.pinned, told.topology)
+        self.kept = omitted if omitted and has_run_log(self._data_dir) else []
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)
             members = _members_of(stored.map, told) if stored.map is not None else None
             self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,), members)
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
-        elif stored.pinned and (has_no_seeds or would_hide_keys(stored.pinned, stored.id, told.topology)):
+        elif is_hiding or self.kept:
             self.view = self._view_of(layout_of(stored.pinned, 0))
         else:
             self.view = told

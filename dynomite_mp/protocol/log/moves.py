@@ -15,7 +15,7 @@ from dynomite_mp.protocol.log.packing import pack
 Epoch = tuple[int, str]
 """Of a proposal: a number, and the node that has made it."""
 
-OMITS_DATACENTER: Final = "`dyn_seeds` lacks the running datacenter"
+OMITS_DATACENTER: Final = "`dyn_seeds` lacks the datacenter"
 """Begins an alert that `health` shows as a warning."""
 
 

@@ -85,7 +85,8 @@ class FillSources:
         reason = "its keys have no position, so they may be older or newer than those of the other datacenters"
         sides = {one.remote.datacenter: one.target.leader for one in sources}
         choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
-        return Diagnosis(reason, (), [*choices, Choice("the deletions that its keys lack", leader=self._env.me)])
+        own = "the deletions that either side lacks, and its unsent writes of keys that the others have too"
+        return Diagnosis(reason, (), [*choices, Choice(own, leader=self._env.me)])
 
     def diagnosis(self, away: Collection[Shipper]) -> Diagnosis | None:
         """There is no choice to give up keys that a reachable replica has. Requests fail over to that one."""

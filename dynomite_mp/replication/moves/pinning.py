@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
-from dynomite_mp.replication.log.shards import member_of
+from dynomite_mp.replication.log.shards import has_replicas, member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
 
 
@@ -41,6 +41,12 @@ def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:
     before, after = layout_of(pinned, 0), ClusterMap.of_topology(topology).layout
     has_moved = before.ranges_of(me) != after.ranges_of(member_of(topology.local))
     return has_moved or bool(differing(rings_of(before), rings_of(after)))
+
+
+def abandoned(pinned: Nodes, topology: Topology) -> list[str]:
+    """Return the datacenters that the topology omits, if it needs no log without them. The node would delete its log,
+    which alone knows the writes that they are missing."""
+    return [] if has_replicas(topology) else sorted({node.dc for node in pinned} - {topology.local.dc})
 
 
 def can_fill(status: Status) -> bool:

@@ -100,7 +100,7 @@ def alerts_of(mover: Mover) -> list[str]:
         ]
     if names := sorted(set(map(datacenter_of, mover.unlisted)) - mover.map.layout.shards.keys()):
         return [
-            f"{OMITS_DATACENTER} {', '.join(names)}, so that gets no writes while this node "
+            f"{OMITS_DATACENTER} {', '.join(names)}, which is running and gets no writes while this node "
             "leads; correct it and restart this node. If you are removing that datacenter, stop it"
         ]
     if mover.was_removed:

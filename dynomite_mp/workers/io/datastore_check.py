@@ -18,9 +18,10 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Requests, answer
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.io.log.files import log_directory, log_ids_in
+from dynomite_mp.workers.io.log.files import log_ids_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import (

@@ -221,6 +221,44 @@ def test_a_replica_whose_seeds_are_missing_the_other_racks_serves_no_keys_until_
     assert read(alone, list(values)) == values
 
 
+def without_other_datacenter(nodes, racks):
+    """Return nodes with keys, of which the last has stopped, and the others' files omit it."""
+    *near, far = started(nodes, {"dc1": racks, "dc2": {"r1": 1}}, datastore_persistence="aof_everysec")
+    assert near[0].call("mset", "deleted", "old", "changed", "old") == b"OK"
+    wait_for(lambda: far.call("get", "deleted") and all(map(has_stored_tokens, (*near, far))), 30)
+    far.stop()
+    assert near[0].call("del", "deleted") == 1
+    for node in near:
+        node.stop()
+        node.conf["dyn_seeds"] = [seed_line(other) for other in near if other is not node]
+    for node in near:
+        node.start(wait=False)
+    wait_for(lambda: all(map(is_ready, near)), 30)
+    return *near, far
+
+
+@pytest.mark.parametrize("returns", [True, False], ids=["it returns", "it is removed"])
+def test_the_only_rack_keeps_its_log_for_a_datacenter_that_its_seeds_omit(nodes, returns):
+    near, far = without_other_datacenter(nodes, {"r1": 1})
+    assert near.call("set", "changed", "new") == b"OK"
+    wait_for(lambda: "lacks the datacenter dc2" in alerts(near), 30)
+    if returns:
+        far.start()
+        wait_for(lambda: far.call("mget", "deleted", "changed") == [None, b"new"], 30)
+    else:
+        change(near, lost=["dc2"])
+        wait_for(lambda: "dc2" not in alerts(near), 30)
+    assert near.call("mget", "deleted", "changed") == [None, b"new"]
+
+
+def test_no_change_begins_while_the_seeds_omit_a_running_datacenter(nodes):
+    first, second, far = without_other_datacenter(nodes, {"r1": 1, "r2": 1})
+    far.start()
+    wait_for(lambda: "lacks the datacenter dc2" in alerts(first), 30)
+    with pytest.raises(Refused, match="which runs and has keys"):
+        begin(first, remove=[address(second)])
+
+
 def has_stored_tokens(node):
     return (node.directory / "data" / "cluster-map.json").exists()
 

@@ -29,6 +29,7 @@ from dynomite_mp import page_cache
 from dynomite_mp.atomic_file import sync_file
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
@@ -41,10 +42,6 @@ log = logging.getLogger("dynomite_mp.io")
 AT_FDCWD, STATX_BTIME = -100, 0x800
 SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(\.[0-9]+)?")
 STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the birth time
-
-
-def log_directory(data_dir: Path) -> Path:
-    return data_dir / "log"
 
 
 def mark_as_copies(data_dir: Path) -> int:

@@ -14,12 +14,13 @@ from typing import Any, Final
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import Node, Topology
+from dynomite_mp.node.paths import has_run_log, log_directory
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.shards import datacenter_of
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.workers.cluster_view import MAP_FILE
-from dynomite_mp.workers.io.log.files import ShardFiles, log_directory
+from dynomite_mp.workers.io.log.files import ShardFiles
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -47,7 +48,7 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
     drop their writes when it returns, or it has deleted its log. With `finds_nodes`, the seeds need not list all nodes.
     """
     directory, local = log_directory(data_dir), topology.local
-    if stored.map is not None or not any(directory.glob("*/ballot")):
+    if stored.map is not None or not has_run_log(data_dir):
         return
     if stored.pinned and would_hide_keys(stored.pinned, stored.id, topology):
         return  # the pinned nodes overrule the file

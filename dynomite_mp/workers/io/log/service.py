@@ -20,6 +20,7 @@ from dynomite_mp.enums import DataStore, NodeState
 from dynomite_mp.ipc.bulletin import ReplicaRow
 from dynomite_mp.membership.token import KeysIn, hash_key, tagged
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.page_cache import BOOT_ID
 from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Decide
@@ -29,7 +30,7 @@ from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard, ShardMap, member_of, shards_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.conflicts import ConflictTally
-from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles, log_directory
+from dynomite_mp.workers.io.log.files import RunningMark, ShardFiles
 from dynomite_mp.workers.io.log.host import LogHost
 from dynomite_mp.workers.io.log.members import remember
 from dynomite_mp.workers.io.log.report import node_id_of, replica_rows

@@ -14,11 +14,12 @@ from dynomite_mp.enums import NodeState
 from dynomite_mp.ipc.bulletin import SHARED_STRAYS, Bulletin, HomeRow, RecoveryRow
 from dynomite_mp.ipc.proxies import ReplicationProxy
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
-from dynomite_mp.workers.io.log.files import log_directory, mark_as_copies
+from dynomite_mp.workers.io.log.files import mark_as_copies
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows

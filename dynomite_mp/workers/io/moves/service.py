@@ -18,6 +18,7 @@ from dynomite_mp.datastore.interface import Datastore, Exchange, StoreOptions
 from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.membership.topology import Topology
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.moves.cluster_map import MapNode
 from dynomite_mp.replication.moves.mover import Mover
@@ -25,7 +26,7 @@ from dynomite_mp.replication.moves.ports import MapStore, Stored
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
-from dynomite_mp.workers.io.log.files import ShardFiles, log_directory, shards_in
+from dynomite_mp.workers.io.log.files import ShardFiles, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks

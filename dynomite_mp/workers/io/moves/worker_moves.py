@@ -16,6 +16,7 @@ from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.node.identity import confirm_move, last_start
 from dynomite_mp.node.takeovers import Takeovers
+from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
 from dynomite_mp.replication.moves.pinning import would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
@@ -38,6 +39,10 @@ log = logging.getLogger("dynomite_mp.io")
 WOULD_HIDE_KEYS: Final = (
     "the configuration or gossip gives other tokens than those by which the keys are stored, so this node keeps the "
     "stored ones; undo that change, and use dynomite-mp topology apply"
+)
+KEEPS_DATACENTER: Final = (
+    f"{OMITS_DATACENTER} %s, but this node keeps it, because its log may have writes for it; correct `dyn_seeds`, or "
+    "remove that datacenter with dynomite-mp topology apply --remove, or with --lost if it has stopped"
 )
 HAS_OTHERS_KEYS: Final = (
     "its datastore has keys that other nodes own, which no client could find; this node serves no keys. Correct "
@@ -268,6 +273,7 @@ class MapKeeper:
     ) -> None:
         self._context = context
         self._path = path
+        self._views = views
         self._told: Callable[[], Topology] = lambda: logs.known(views.told.topology)
         self._hashing = hashing_of(context.config)
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
@@ -312,6 +318,7 @@ class MapKeeper:
         alerts = (
             *alerts_of(mover),
             *[WOULD_HIDE_KEYS] * is_hiding,
+            *(KEEPS_DATACENTER % name for name in self._views.kept),
             *[HAS_OTHERS_KEYS] * self._has_others_keys,
             *[OTHER_HASHING % stored.hashing] * self.has_other_hashing,
             *([HAS_LOCAL_KEYS % self._local_key[:100].decode(errors="replace")] if self._local_key else []),
