@@ -23,7 +23,7 @@ from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.node.paths import has_run_log
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, layout_of
-from dynomite_mp.replication.moves.pinning import abandoned, would_hide_keys
+from dynomite_mp.replication.moves.pinning import abandoned, with_addresses, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 
 MAP_FILE: Final = "cluster-map.json"
@@ -90,7 +90,8 @@ class ClusterViews:
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
         elif is_hiding or self.kept:
-            self.view = self._view_of(layout_of(stored.pinned, 0))
+            nodes = stored.pinned if is_hiding else with_addresses(stored.pinned, told.topology)
+            self.view = self._view_of(layout_of(nodes, 0))
         else:
             self.view = told
         return self.view

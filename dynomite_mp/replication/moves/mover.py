@@ -46,7 +46,7 @@ from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
-from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of
+from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of, unknown_racks
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
 
@@ -144,8 +144,10 @@ class Mover:
 
     @property
     def omitted(self) -> list[str]:
-        """Without a map: the ids of running nodes that its seeds omit, if they could serve its keys without it."""
-        return outnumbering(self._configured.layout, self._local.dc, running) if (running := self.unlisted) else []
+        """Without a map: the nodes or racks that its seeds omit, if they could serve its keys without it."""
+        if self.store.stored.pinned:
+            return outnumbering(self.map.layout, self._local.dc, running) if (running := self.unlisted) else []
+        return [] if self.map.version else self.unlisted or unknown_racks(self.map.layout, self._peers_reports())
 
     @property
     def unlisted(self) -> list[str]:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
+from dynomite_mp.protocol.log.moves import Report
 from dynomite_mp.replication.log.shards import has_replicas, member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
 
@@ -35,6 +36,18 @@ def outnumbering(own: Layout, datacenter: str, running: Iterable[str]) -> list[s
     others = sorted(set(running) - own.nodes.keys())
     near = sum(one.endswith(f"@{datacenter}") for one in others)
     return others if len(own.nodes) == 1 or near >= sum(node.dc == datacenter for node in own.nodes.values()) else []
+
+
+def unknown_racks(own: Layout, reports: Mapping[str, Report]) -> list[str]:
+    """Return the racks to which peers with keys replicate, if this node knows no replicas. It would get no keys."""
+    known = {f"{node.dc}/{node.rack}" for node in own.nodes.values()} | own.shards.keys()
+    listed = {name for report in reports.values() if report.is_pinned for name in report.rings if "/" in name}
+    return [] if own.has_log else sorted(listed - known)
+
+
+def with_addresses(pinned: Nodes, topology: Topology) -> Nodes:
+    found = {member_of(node): node for node in topology.nodes()}
+    return tuple(one._replace(host=new.host, port=new.port) if (new := found.get(one.id)) else one for one in pinned)
 
 
 def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:

@@ -95,8 +95,8 @@ def alerts_of(mover: Mover) -> list[str]:
         ]
     if omitted := mover.omitted:
         return [
-            f"`dyn_seeds` lacks running nodes that have keys and list this one ({', '.join(omitted[:3])}), so this "
-            "node serves no keys; correct it and restart this node. If you are removing those nodes, stop them"
+            f"`dyn_seeds` lacks nodes of the running cluster ({', '.join(omitted[:3])}), so this node serves no keys; "
+            "list them, even if they are down, and restart this node. Remove nodes with dynomite-mp topology apply"
         ]
     if names := sorted(set(map(datacenter_of, mover.unlisted)) - mover.map.layout.shards.keys()):
         return [

@@ -1,5 +1,7 @@
 """A change of tokens that moves no keys is refused, and the nodes say what to do."""
 
+import shutil
+
 import pytest
 
 from dynomite_mp.workers.cluster_view import read_stored
@@ -249,6 +251,25 @@ def test_the_only_rack_keeps_its_log_for_a_datacenter_that_its_seeds_omit(nodes,
         change(near, lost=["dc2"])
         wait_for(lambda: "dc2" not in alerts(near), 30)
     assert near.call("mget", "deleted", "changed") == [None, b"new"]
+
+
+@pytest.mark.parametrize("is_running", [True, False], ids=["which runs", "which is down"])
+def test_a_new_disk_serves_no_keys_while_its_seeds_omit_the_datacenter_with_its_keys(nodes, is_running):
+    first, second, far = started(nodes, {"dc1": {"r1": 2}, "dc2": {"r1": 1}}, datastore_persistence="aof_everysec")
+    values, seeds = fill(far, 30), second.conf["dyn_seeds"]
+    wait_for(lambda: all(map(has_stored_tokens, (first, far))), 30)
+    for node in [second] if is_running else [second, far]:
+        node.stop()
+    shutil.rmtree(second.directory / "data")
+    second.conf["dyn_seeds"] = [seed_line(first)]
+    second.start()
+    wait_for(lambda: refuses(second) and "`dyn_seeds` lacks" in alerts(second) and not is_ready(second), 30)
+    second.stop()
+    if not is_running:
+        far.start()
+    second.conf["dyn_seeds"] = seeds
+    second.start()
+    wait_for(lambda: is_ready(second) and read(second, list(values)) == values, 30)
 
 
 def test_no_change_begins_while_the_seeds_omit_a_running_datacenter(nodes):

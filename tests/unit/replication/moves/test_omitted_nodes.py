@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.replication.moves.cluster_map import MapNode, layout_of
-from dynomite_mp.replication.moves.pinning import outnumbering
+from dynomite_mp.replication.moves.pinning import abandoned, outnumbering, with_addresses
 from dynomite_mp.replication.moves.planner import check_copies
 from tests.sim.log.datacenters import settled
 from tests.sim.log.moves import MovingWorld
@@ -32,6 +32,15 @@ from tests.unit.replication.log.test_catch_up import write
 def test_a_node_gives_way_to_half_of_its_datacenter(listed, running, gives_way):
     nodes = tuple(MapNode(one, one.partition("@")[2], one[0], one, 1, (0,)) for one in listed.split())
     assert bool(outnumbering(layout_of(nodes, 0), "near", running.split())) == gives_way
+
+
+def test_a_node_that_keeps_a_datacenter_takes_new_addresses_from_its_seeds():
+    world = MovingWorld(1, 1, 2, remote=[(1, 1)])
+    first, second, far = sorted(world.map.nodes, key=lambda node: node.dc)
+    moved = second._replace(host="new")
+    told = layout_of((first, moved), 0).topology(first.id)
+    assert abandoned(world.map.nodes, told) == [far.dc]
+    assert set(with_addresses(world.map.nodes, told)) == {first, moved, far}
 
 
 @pytest.mark.parametrize("racks", [1, 3])
