@@ -153,7 +153,7 @@ class Mover:
     def unlisted(self) -> list[str]:
         """Without a map: the ids of the running nodes with keys that list this one, and that its seeds may omit."""
         running = (one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS)
-        return [] if self.map.version else list(running)
+        return [] if self.map.version or self._contacts else list(running)
 
     def _note_excluding(self) -> None:
         """Note the peers that exclude this node. Nothing syncs a rack that was added only to its own nodes' seeds. Once

@@ -272,6 +272,16 @@ def test_a_new_disk_serves_no_keys_while_its_seeds_omit_the_datacenter_with_its_
     wait_for(lambda: is_ready(second) and read(second, list(values)) == values, 30)
 
 
+def test_a_joining_node_needs_no_seeds(nodes):
+    members = started(nodes, {"dc1": {"r1": 1, "r2": 1}})
+    values = fill(members[0], 30)
+    wait_for(lambda: all(map(has_stored_tokens, members)), 30)
+    new = nodes.start(**PATIENT, datacenter="dc1", rack="r1", join=list(map(address, members)))
+    wait_for(lambda: "add it with dynomite-mp topology apply" in alerts(new), 30)
+    change(members[0], add=[address(new)])
+    assert read(new, list(values)) == values
+
+
 def test_no_change_begins_while_the_seeds_omit_a_running_datacenter(nodes):
     first, second, far = without_other_datacenter(nodes, {"r1": 1, "r2": 1})
     far.start()

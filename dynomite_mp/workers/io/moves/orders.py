@@ -197,7 +197,7 @@ class Orders:
             objection = obstacle
         elif self._service.refuses and not self._context.port.slab.get("datastore_refused"):  # the review names those
             objection = "it serves no keys, and `status` there says why"
-        elif unlisted := mover.unlisted:  # the first map would exclude them, with the writes that only they have
+        elif mover.is_member and (unlisted := mover.unlisted):  # the first map would exclude them and their writes
             objection = f"its `dyn_seeds` lack {min(unlisted)}, which runs and has keys; list that node, or stop it"
         elif self._keeps_strays():
             objection = "it has stray_script_keys, and such keys cannot be moved"
