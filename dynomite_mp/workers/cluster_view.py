@@ -3,7 +3,7 @@
     the file has a map                           its nodes; a node that is no member sees only itself
     the setting `join` is given                  only this node, or the pinned nodes if the file has any
     the file has pinned nodes, which contradict  the pinned nodes, because the keys are stored by them
-    only pinned datacenters need the node's log  the pinned nodes, because the log has writes for them
+    the seeds omit a pinned datacenter           the pinned nodes, if following the seeds could lose writes
 
 The first io worker writes the file, and then has gossip send its snapshot again. Every worker reads the file anew for
 each snapshot.
@@ -81,7 +81,8 @@ class ClusterViews:
         self.stored = stored = read_stored(self._data_dir)
         has_no_seeds = bool(self._config.join) and len(told.rows) == 1  # alone, a clone would meet no peer
         is_hiding = bool(stored.pinned) and (has_no_seeds or would_hide_keys(stored.pinned, stored.id, told.topology))
-        omitted = [] if stored.map or is_hiding else abandoned(stored.pinned, told.topology)
+        has_all = stored.map or is_hiding or self._config.enable_gossip  # with gossip, the log remembers its nodes
+        omitted = [] if has_all else abandoned(stored.pinned, told.topology)
         self.kept = omitted if omitted and has_run_log(self._data_dir) else []
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)

@@ -57,9 +57,17 @@ def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:
 
 
 def abandoned(pinned: Nodes, topology: Topology) -> list[str]:
-    """Return the datacenters that the topology omits, if it needs no log without them. The node would delete its log,
-    which alone knows the writes that they are missing."""
-    return [] if has_replicas(topology) else sorted({node.dc for node in pinned} - {topology.local.dc})
+    """Return the datacenters that the topology omits, if only a topology change can remove them safely.
+
+    Without replicas, the node would delete its log, which alone knows the writes that they are missing. If several
+    datacenters remain, those would never exchange the last writes of the omitted ones.
+    """
+    before, now = {node.dc for node in pinned}, {one.name for one in topology.datacenters}
+    if not has_replicas(topology):
+        return sorted(before - now)
+    addresses = {node.address for node in topology.nodes()}
+    renamed = {node.dc for node in pinned if node.address in addresses}  # the new name may correct a typing error
+    return sorted(before - now - renamed) if len(before & now) > 1 else []
 
 
 def can_fill(status: Status) -> bool:

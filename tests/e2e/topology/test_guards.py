@@ -282,6 +282,24 @@ def test_a_joining_node_needs_no_seeds(nodes):
     assert read(new, list(values)) == values
 
 
+def test_two_datacenters_exchange_the_last_writes_of_one_that_their_seeds_omit(nodes):
+    layout = {name: {"r1": 1} for name in ("dc1", "dc2", "dc3")}
+    first, second, third = members = started(nodes, layout, datastore_persistence="aof_everysec")
+    assert third.call("set", "deleted", "v") == b"OK"
+    wait_for(lambda: all(node.call("get", "deleted") and has_stored_tokens(node) for node in members), 30)
+    first.stop()
+    assert (third.call("del", "deleted"), third.call("set", "new", "v")) == (1, b"OK")
+    wait_for(lambda: second.call("get", "new"), 30)
+    third.stop(), second.stop()
+    for node, other in (first, second), (second, first):
+        node.conf["dyn_seeds"] = [seed_line(other)]
+        node.start()
+    wait_for(lambda: first.call("mget", "deleted", "new") == [None, b"v"], 30)
+    wait_for(lambda: "lacks the datacenter dc3" in alerts(first), 30)
+    change(first, lost=["dc3"])
+    wait_for(lambda: "dc3" not in alerts(first), 30)
+
+
 def test_no_change_begins_while_the_seeds_omit_a_running_datacenter(nodes):
     first, second, far = without_other_datacenter(nodes, {"r1": 1, "r2": 1})
     far.start()

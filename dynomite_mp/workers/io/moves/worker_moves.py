@@ -41,8 +41,8 @@ WOULD_HIDE_KEYS: Final = (
     "stored ones; undo that change, and use dynomite-mp topology apply"
 )
 KEEPS_DATACENTER: Final = (
-    f"{OMITS_DATACENTER} %s, but this node keeps it, because its log may have writes for it; correct `dyn_seeds`, or "
-    "remove that datacenter with dynomite-mp topology apply --remove, or with --lost if it has stopped"
+    f"{OMITS_DATACENTER} %s, but this node keeps it, so that no write is lost; correct `dyn_seeds`, or remove "
+    "that datacenter with dynomite-mp topology apply --remove, or with --lost if it has stopped"
 )
 HAS_OTHERS_KEYS: Final = (
     "its datastore has keys that other nodes own, which no client could find; this node serves no keys. Correct "

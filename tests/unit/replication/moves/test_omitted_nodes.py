@@ -34,6 +34,23 @@ def test_a_node_gives_way_to_half_of_its_datacenter(listed, running, gives_way):
     assert bool(outnumbering(layout_of(nodes, 0), "near", running.split())) == gives_way
 
 
+@pytest.mark.parametrize(
+    ("pinned", "listed", "kept"),
+    [
+        ("a@1 b@2", "a@1", ["2"]),
+        ("a@1 b@1 c@2", "a@1 b@1", []),
+        ("a@1 b@2 c@3", "a@1 b@2", ["3"]),
+        ("a@1 b@2 c@33", "a@1 b@2 c@3", []),
+        ("a@1 b@2", "a@1 c@3", []),
+    ],
+)
+def test_the_seeds_remove_a_datacenter_only_if_no_write_depends_on_it(pinned, listed, kept):
+    def nodes_of(text):
+        return tuple(MapNode(one, one[2:], one[0], one[0], 1, (0,)) for one in text.split())
+
+    assert abandoned(nodes_of(pinned), layout_of(nodes_of(listed), 0).topology("a@1")) == kept
+
+
 def test_a_node_that_keeps_a_datacenter_takes_new_addresses_from_its_seeds():
     world = MovingWorld(1, 1, 2, remote=[(1, 1)])
     first, second, far = sorted(world.map.nodes, key=lambda node: node.dc)
