@@ -301,10 +301,11 @@ class Positions:
         for place, vector in results.items():
             siblings = [own for own, one in self.remote.items() if one.datacenter == self.remote[place].datacenter]
             for origin in vector.keys() - {self.origin}:
+                is_unlisted = place_of(origin) not in self.sharing[place]  # only the source knows its datacenter
                 ranges = {
                     own: max(results.get(own, {}).get(origin, 0), origins.get(slot(Slot.RANGE, origin, own), 0))
                     for own in siblings
-                    if place_of(origin) in self.sharing[own]
+                    if is_unlisted or place_of(origin) in self.sharing[own]
                 }
                 found[origin] = max(min(ranges.values()), found.get(origin, 0))
                 if ranges[place] > max(found[origin], origins.get(origin, 0)):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import Report
-from dynomite_mp.replication.log.shards import has_replicas, member_of
+from dynomite_mp.replication.log.shards import datacenter_of, has_replicas, member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
 
 
@@ -63,11 +63,13 @@ def abandoned(pinned: Nodes, topology: Topology) -> list[str]:
     datacenters remain, those would never exchange the last writes of the omitted ones.
     """
     before, now = {node.dc for node in pinned}, {one.name for one in topology.datacenters}
-    if not has_replicas(topology):
-        return sorted(before - now)
-    addresses = {node.address for node in topology.nodes()}
-    renamed = {node.dc for node in pinned if node.address in addresses}  # the new name may correct a typing error
-    return sorted(before - now - renamed) if len(before & now) > 1 else []
+    return sorted(before - now) if len(before & now) > 1 or not has_replicas(topology) else []
+
+
+def to_pin(nodes: Nodes, pinned: Nodes, heard: Iterable[str]) -> Nodes:
+    """Return the nodes without the datacenters that have never answered under their names, which may be mistyped."""
+    names = {node.dc for node in pinned} | set(map(datacenter_of, heard))
+    return tuple(node for node in nodes if node.dc in names)
 
 
 def can_fill(status: Status) -> bool:

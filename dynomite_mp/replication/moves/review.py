@@ -107,7 +107,7 @@ def _check_node(
         return
     problem = None
     if node in lost:
-        problem = "is running, so it is not lost", "use --remove, which keeps its last writes"
+        problem = "is running, so it is not lost", "use --remove, which keeps its last writes, or stop it"
     elif is_wildcard(node.host):
         problem = "has no address that other nodes can use", "set `advertise` there"
     elif own.objection:
@@ -123,7 +123,8 @@ def _check_node(
     elif is_new and own.keys:
         problem = "has keys in its datastore", "empty it; to keep those keys, copy them with dynomite-mp import"
     elif not is_new and (not own.is_member or own.places != places_of(current)):
-        problem = "has other racks or tokens than this node", "correct `tokens` and `dyn_seeds`, and restart it"
+        hint = "correct `tokens` and `dyn_seeds`, and restart it; all nodes must list the dead ones too"
+        problem = "has other racks or tokens than this node", hint
     elif differing := [name for name, value in model.settings.items() if own.settings.get(name, value) != value]:
         problem = f"has another {differing[0]} than this node", "give all nodes the same"
     if problem is not None:

@@ -300,6 +300,25 @@ def test_two_datacenters_exchange_the_last_writes_of_one_that_their_seeds_omit(n
     wait_for(lambda: "dc3" not in alerts(first), 30)
 
 
+def test_a_full_sync_ends_although_only_its_source_lists_a_third_datacenter(nodes):
+    layout = {name: {"r1": 1} for name in ("dc1", "dc2", "dc3")}
+    first, second, third = started(nodes, layout, datastore_persistence="aof_everysec")
+    assert third.call("incr", "count") == 1
+    wait_for(lambda: first.call("get", "count") and has_stored_tokens(first), 30)
+    third.stop(), second.stop()
+    shutil.rmtree(second.directory / "data")
+    seeds, second.conf["dyn_seeds"] = second.conf["dyn_seeds"], [seed_line(first)]
+    second.start()
+    second.logged("the catch-up from dc1 is complete", 30)
+    first.stop()
+    wait_for(lambda: second.call("get", "count") == b"1", 30)
+    second.conf["dyn_seeds"] = seeds
+    second.restart()
+    assert third.start() and wait_for(lambda: is_ready(third), 30) and third.call("incr", "count") == 2
+    assert third.call("set", "later", "v") == b"OK"
+    wait_for(lambda: second.call("mget", "count", "later") == [b"2", b"v"], 30)
+
+
 def test_no_change_begins_while_the_seeds_omit_a_running_datacenter(nodes):
     first, second, far = without_other_datacenter(nodes, {"r1": 1, "r2": 1})
     far.start()

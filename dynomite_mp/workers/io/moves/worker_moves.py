@@ -17,7 +17,7 @@ from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.node.identity import confirm_move, last_start
 from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
-from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.pinning import to_pin, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
@@ -382,7 +382,9 @@ class MapKeeper:
         if stored.map is not None:
             store.save(stored)
         elif stored.pinned or ((has_written or has_new_writes) and self._knows_all_nodes):
-            store.save(replace(stored, pinned=mover.map.nodes, id=mover.id))
+            nodes = mover.map.nodes  # without the log, a peer may be of a release that sends no reports
+            pinned = nodes if node is None else to_pin(nodes, stored.pinned, (mover.id, *mover.reports))
+            store.save(replace(stored, pinned=pinned, id=mover.id))
 
     async def _search_local_key(self) -> None:
         """Keys with an empty hash tag have just got owners. Look for one that this node has, and does not own."""

@@ -6,7 +6,7 @@ import pytest
 
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.replication.moves.cluster_map import MapNode, layout_of
-from dynomite_mp.replication.moves.pinning import abandoned, outnumbering, with_addresses
+from dynomite_mp.replication.moves.pinning import abandoned, outnumbering, to_pin, with_addresses
 from dynomite_mp.replication.moves.planner import check_copies
 from tests.sim.log.datacenters import settled
 from tests.sim.log.moves import MovingWorld
@@ -40,7 +40,7 @@ def test_a_node_gives_way_to_half_of_its_datacenter(listed, running, gives_way):
         ("a@1 b@2", "a@1", ["2"]),
         ("a@1 b@1 c@2", "a@1 b@1", []),
         ("a@1 b@2 c@3", "a@1 b@2", ["3"]),
-        ("a@1 b@2 c@33", "a@1 b@2 c@3", []),
+        ("a@1 b@2 c@3", "a@1 b@2 c@4", ["3"]),
         ("a@1 b@2", "a@1 c@3", []),
     ],
 )
@@ -49,6 +49,11 @@ def test_the_seeds_remove_a_datacenter_only_if_no_write_depends_on_it(pinned, li
         return tuple(MapNode(one, one[2:], one[0], one[0], 1, (0,)) for one in text.split())
 
     assert abandoned(nodes_of(pinned), layout_of(nodes_of(listed), 0).topology("a@1")) == kept
+
+
+def test_a_datacenter_is_pinned_once_it_has_answered():
+    nodes = tuple(MapNode(f"r/0@{name}", name, "r", name, 1, (0,)) for name in ("own", "down", "new", "mistyped"))
+    assert to_pin(nodes, nodes[:2], ["r/0@own", "r/0@new"]) == nodes[:3]
 
 
 def test_a_node_that_keeps_a_datacenter_takes_new_addresses_from_its_seeds():
