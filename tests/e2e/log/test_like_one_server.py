@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+from functools import partial
 
 import pytest
 
@@ -126,7 +127,8 @@ def test_a_read_with_claim_may_name_a_stream_twice():
     with differential.stage_of(binary) as stage, stage.cluster.nodes[0].connect(30) as client:
         deliver_first_of_two(client)
         assert len(client.call("XREADGROUP", "GROUP", "g", "c", "CLAIM", 600_000, "STREAMS", "s", "s", ">", 0)) == 2
-        wait_for(lambda: all(stored(node, "XPENDING", "s", "g")[0] == 2 for node in stage.cluster.nodes), 30)
+        answers = [partial(stored, node, "XPENDING", "s", "g") for node in stage.cluster.nodes]
+        wait_for(lambda: all(isinstance(own := ask(), list) and own[0] == 2 for ask in answers), 30)  # or NOGROUP
 
 
 @AT_EACH_ROLE
