@@ -1,7 +1,7 @@
 """Keeps a cluster without a map from following seeds or gossip into a topology that would hide its keys.
 
 A node pins its nodes when it has stored a key. From then on it follows only changes that leave every key where it is:
-another address, another datacenter, or another rack with the same shards.
+another address, an added datacenter, or another rack with the same shards. See `abandoned` for a removed datacenter.
 """
 
 import zlib
