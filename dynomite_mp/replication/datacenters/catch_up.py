@@ -173,7 +173,7 @@ class CatchUp:
             self._start(Mode.FILLS, best)
         elif not is_filling:
             self._choose(sources)
-        expects_source = self._is_undecided and (self._is_early or self.awaits_decision or bool(self._fills.awaited))
+        expects_source = self._is_undecided and (self._is_early or self.awaits_decision or self._fills.expects_keys)
         self.is_filling = is_filling or self._awaits_pages() or expects_source
         self._has_served |= not self.is_filling
         self._tried = self._tried if self._blocked else set()
@@ -304,9 +304,6 @@ class CatchUp:
         if self._is_outdated and self._round is None and away:
             reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
             return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
-        if self._has_begun_fill and self._round is None and len(away) == len(self._shippers):
-            reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
-            return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if self._round is None and (stuck := self._fills.diagnosis(away)):
             return stuck
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
@@ -326,6 +323,10 @@ class CatchUp:
         self._gives_up |= has_no_source and bool(stuck.waits_for) and set(stuck.waits_for) <= set(order.lost)
         if self._is_outdated and order.leader == self._env.me:
             self._gives_up, self._preferred = True, self._env.datacenter
+        elif order.leader == self._env.me and any(one.leader == order.leader for one in stuck.choices):
+            self._fills.accepts_part = True
+            self.reconsider()
+            self._gives_up |= self._round is None
         for one in self._blocked if self.state is CatchingUp.WAITS else ():
             name = one.remote.datacenter
             if order.leader in one.remote.shard.members and self._is_outdated:

@@ -148,17 +148,23 @@ def new_round(
     mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int], positions: Positions,
     *, is_outdated: bool,
 ) -> Round:  # fmt: skip
-    own, known = Round(mode, deque(Source(one, one.target) for one in sources), logged), set[int]()
-    for place, status in ((one.remote.place, one.status) for one in sources if one.status):
-        # A source may know an origin only for the keys of another shard.
-        known |= {status.origin, *(one for one, last in positions.shared(place, status.origins, place).items() if last)}
+    own = Round(mode, deque(Source(one, one.target) for one in sources), logged)
+    for status in (one.status for one in sources if one.status):
         if mode is Mode.RELOADS or (mode is Mode.ADDS and logged):
             own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
         else:
             own.notices |= notices_of(status, stored)
-    held = {one for one, last in remote_origins(stored).items() if last or stored.get(slot(Slot.COPIED, one))}
-    own.keeps_keys = mode is Mode.FILLS and not (is_outdated or held <= known)
+    own.keeps_keys = mode is Mode.FILLS and not is_outdated and bool(unknown_origins(sources, stored, positions))
     return own
+
+
+def unknown_origins(sources: Collection[Shipper], stored: Mapping[int, int], positions: Positions) -> set[int]:
+    """Return the origins whose writes the shard's values may have, and of which these sources have nothing."""
+    held = {one for one, last in remote_origins(stored).items() if last or stored.get(slot(Slot.COPIED, one))}
+    for place, status in ((one.remote.place, one.status) for one in sources if one.status):
+        # A source may know an origin only for the keys of another shard.
+        held -= {status.origin, *(one for one, last in positions.shared(place, status.origins, place).items() if last)}
+    return held
 
 
 def has_expired_keys(source: RemoteStatus, stored: Mapping[int, int], own: int) -> bool:

@@ -15,6 +15,7 @@ SEEDS = {
     "the source of a finished copy begins another log": 2037,
     "an entry would overtake the writes of its sender's former origin": 2123,
     "datastores return to a state after a pause without a switch": 2267,
+    "the only source of a full sync loses its datastore": 3067,
     "a shard has renamed a key before its fill": 3353,
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
