@@ -238,6 +238,8 @@ class Facts(NamedTuple):
     """The addresses of the former owners that may have the only copies of moved keys."""
     has_started_empty: bool = False
     """One of its shards has lost the moved keys. A former owner that is down may still have them."""
+    has_part_of_keys: bool = False
+    """The full sync of one of its shards from another datacenter is unfinished."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

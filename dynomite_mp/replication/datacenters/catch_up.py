@@ -169,7 +169,7 @@ class CatchUp:
             self._blocked, sources = [] if whole or self._round else list(sources), whole
         is_empty = (self._is_undecided or self._has_begun_fill) and not self._is_outdated
         self._fills.reconsider(sources, is_empty=is_empty)
-        if is_filling and self._round is None and (best := self._fills.best(sources, needs_all=self._is_early)):
+        if is_filling and self._round is None and (best := self._fills.best(needs_all=self._is_early)):
             self._start(Mode.FILLS, best)
         elif not is_filling:
             self._choose(sources)
@@ -275,7 +275,8 @@ class CatchUp:
         Of two shards with keys from before their logs, the one with the older keys first adds the other's."""
         place, positions = shipper.remote.place, self._positions
         mine, theirs = positions.now(place), self._vector_of(shipper, status)
-        own, others = bases_beyond(mine, theirs), bases_beyond(theirs, mine)
+        own = bases_beyond(rounds.without_replaced(mine, self._copy.origins, place), theirs)
+        others = bases_beyond(rounds.without_replaced(theirs, status.origins, positions.place), mine)
         if not own and self.floors.may_merge(shipper, {**theirs, status.origin: UNLIMITED}):
             return Mode.MERGES
         return Mode.ADDS if others and (not own or min(own) < min(others)) else None
@@ -298,13 +299,9 @@ class CatchUp:
     def diagnosis(self) -> Diagnosis | None:
         env = self._env
         away = [one for place, one in self._shippers.items() if self.is_absent(place)]
-        absent = [member for one in away for member in one.remote.shard.members]
         if self._is_outdated and self._blocked:
             return self._fills.choice_between(self._blocked)
-        if self._is_outdated and self._round is None and away:
-            reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
-            return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
-        if self._round is None and (stuck := self._fills.diagnosis(away)):
+        if self._round is None and (stuck := self._fills.diagnosis(away, is_outdated=self._is_outdated)):
             return stuck
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
             return None
@@ -324,7 +321,7 @@ class CatchUp:
         if self._is_outdated and order.leader == self._env.me:
             self._gives_up, self._preferred = True, self._env.datacenter
         elif order.leader == self._env.me and any(one.leader == order.leader for one in stuck.choices):
-            self._fills.accepts_part = True
+            self._fills.accept_part()
             self.reconsider()
             self._gives_up |= self._round is None
         for one in self._blocked if self.state is CatchingUp.WAITS else ():
@@ -348,9 +345,9 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        origins, is_outdated = self._copy.origins, self._is_outdated
-        self._round = rounds.new_round(mode, sources, logged, origins, self._positions, is_outdated=is_outdated)
-        self._round.is_partial = is_outdated and not self._fills.are_all_of(self.source, sources)
+        self._round = rounds.new_round(mode, sources, logged, self._copy.origins)
+        if mode is Mode.FILLS:
+            self._fills.prepare(self._round, sources, is_outdated=self._is_outdated)
         self._env.has_update = True
         log.info("shard %s: a catch-up from %s begins", self._name, self.source)
 
@@ -451,7 +448,8 @@ class CatchUp:
         if mode is Mode.RELOADS:
             return own.page_of_keys(shipper, values, is_last=self._advance(own, values))
         self.floors.note(shipper, values.floor)
-        if mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen):
+        is_stale = mode is Mode.FILLS and self._fills.would_undo(own, shipper, values.seen)
+        if is_stale or (mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen)):
             self._round = None
             return None
         if mode is Mode.MERGES and not own.logged and self._starts_search(own, values):
@@ -475,6 +473,7 @@ class CatchUp:
             origins |= self.floors.stored(shipper)
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
+        origins |= self._fills.decision() if is_first and mode is Mode.FILLS else {}
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         if is_last := self._advance(own, values):

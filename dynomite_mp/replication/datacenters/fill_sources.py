@@ -2,20 +2,23 @@
 
 Invariants:
 - it serves no client while a reachable node shows that the keys are at a shard that cannot supply them yet;
-- an interrupted full sync continues only from a datacenter that has followed the logs of the copied values. Any other
-  source would make a part of the keys pass for a whole copy.
+- an interrupted full sync continues only from a datacenter that can stand in for its former sources. Any other
+  source would make a part of the keys pass for a whole copy, or replace newer values. See copied_part.py.
 
 An operator can give the missing keys up. A cache does not wait, because it may miss any item.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
 
 from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters import old_keys
-from dynomite_mp.replication.datacenters.origins import Slot, place_of, slot
+from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_beyond, has_part_of_keys
+from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import unknown_origins
+from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.environment import Environment
@@ -23,20 +26,22 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 Sources = dict[Shipper, RemoteStatus]
-
-
-def has_part_of_keys(origins: Mapping[int, int]) -> bool:
-    return bool(origins.get(slot(Slot.FILL), 0) % 2 and origins.get(slot(Slot.COPIED)))
+FILL: Final = slot(Slot.FILL)
+PART_GIVES_UP: Final = (
+    "the keys that neither it nor a serving datacenter has; older values may replace its own, and a transaction may "
+    "stay incomplete"
+)
 
 
 class FillSources:
     def __init__(self, env: Environment, copy: LocalCopy, positions: Positions, shippers: Collection[Shipper]) -> None:
         self._env, self._copy, self._positions, self._shippers = env, copy, positions, shippers
-        self._awaited: list[Shipper] = []
         self._is_cache = copy.datastore.flush_rules is not None
+        self._sources: Sources = {}
+        self._awaited: list[Shipper] = []  # they have no leader
+        self._unfinished: list[Shipper] = []
+        self._given_up: set[Shipper] = set()
         self.lost: set[str] = set()  # members
-        self.accepts_part = self._is_cache
-        """Whether an interrupted full sync may continue from any source."""
 
     def of_datacenters(self, sources: Sources, test: Callable[[Shipper, RemoteStatus], bool]) -> Sources:
         """Return the sources of the datacenters in which every source passes that test."""
@@ -47,10 +52,10 @@ class FillSources:
         """Return the sources that can replace keys without a position. Only a part of a datacenter may have followed
         the lost log. That part counts if all shards are reachable, and no whole datacenter has followed it."""
         found = {one: status for one, status in sources.items() if self.has_followed(one, status)}
-        whole = self.of_datacenters(found, lambda one, _: self.are_all_of(one.remote.datacenter, found))
+        whole = self.of_datacenters(found, lambda one, _: self._are_all_of(one.remote.datacenter, found))
         return whole if whole or not all(one.status for one in self._shippers) else found
 
-    def are_all_of(self, datacenter: str, sources: Collection[Shipper]) -> bool:
+    def _are_all_of(self, datacenter: str, sources: Collection[Shipper]) -> bool:
         return all(one in sources for one in self._shippers if one.remote.datacenter == datacenter)
 
     def has_followed(self, _: Shipper, status: RemoteStatus) -> bool:
@@ -75,39 +80,82 @@ class FillSources:
         statuses = (one.status for one in self._shippers if one.status and self.has_followed(one, one.status))
         return {slot(Slot.HELD, one.origin): one.sent for one in statuses if is_chosen or self._has_held_writes(one)}
 
-    def best(self, sources: Sources, *, needs_all: bool) -> list[Shipper]:
-        """Return the sources of the most complete datacenter."""
-        names = [one.remote.datacenter for one in self._shippers]
-        own = {name: [one for one in sources if one.remote.datacenter == name] for name in names}
-        own = {name: found if self._can_continue(found) else [] for name, found in own.items()}
-        best = max(own, key=lambda name: len(own[name]) / names.count(name))
-        return own[best] if len(own[best]) == names.count(best) or not (needs_all or self._awaited) else []
-
-    def _can_continue(self, sources: Collection[Shipper]) -> bool:
-        if self.accepts_part or not has_part_of_keys(self._copy.origins):
-            return True
-        places = set(map(place_of, unknown_origins(sources, self._copy.origins, self._positions)))
-        return all(self._is_lost(one) for one in self._shippers if one.remote.place in places)
-
-    def _is_lost(self, shipper: Shipper) -> bool:
-        return self.lost >= set(shipper.remote.shard.members)
+    def reconsider(self, sources: Sources, *, is_empty: bool) -> None:
+        self._sources, self._awaited, self._unfinished = sources, [], []
+        if is_empty and not self._is_cache:
+            is_replaced = any(self.has_followed(*source) for source in sources.items())
+            others = [one for one in self._shippers if not self._is_given_up(one)]
+            self._awaited = [one for one in others if not one.status and (is_replaced or self._has_reachable_keys(one))]
+            self._unfinished = [one for one in others if one.status and self._holds_keys(one, one.status)]
 
     @property
     def expects_keys(self) -> bool:
-        """Whether the keys are at a shard that has no leader, or whose own full sync is unfinished."""
-        origins = (one.status.origins for one in self._shippers if one.status and not self._is_cache)
-        return bool(self._awaited) or any(map(has_part_of_keys, origins))
+        """Whether some keys are at a shard that has no leader, or whose own full sync is unfinished."""
+        return bool(self._awaited or self._unfinished)
 
-    def reconsider(self, sources: Sources, *, is_empty: bool) -> None:
-        self._awaited = []
-        if is_empty and not self._is_cache:
-            is_replaced = any(self.has_followed(*source) for source in sources.items())
-            unled = (one for one in self._shippers if not (one.status or self._is_lost(one)))
-            self._awaited = [one for one in unled if is_replaced or self._has_reachable_keys(one)]
+    def best(self, *, needs_all: bool) -> list[Shipper]:
+        """Return the sources of the most complete datacenter."""
+        usable = ((share, found) for share, found in self._datacenters() if not self._obstacles(found))
+        share, found = next(usable, (0, []))
+        return found if share == 1 or not (needs_all or self.expects_keys) else []
+
+    def _datacenters(self) -> list[tuple[float, list[Shipper]]]:
+        """Return the sources of each datacenter, and their share of its shards. The most complete one comes first."""
+        names = [one.remote.datacenter for one in self._shippers]
+        own = {name: [one for one in self._sources if one.remote.datacenter == name] for name in names}
+        return sorted(((len(found) / names.count(name), found) for name, found in own.items()), key=lambda one: -one[0])
+
+    def _obstacles(self, sources: Collection[Shipper]) -> list[Shipper]:
+        """Return the shards whose keys this one has begun to copy, and that these sources cannot stand in for."""
+        if self._is_cache or not has_part_of_keys(self._copy.origins):
+            return []
+        places = CopiedPart(self._copy.origins, self._positions, sources).missing
+        return [one for one in self._shippers if one.remote.place in places and not self._is_given_up(one)]
+
+    def _holds_keys(self, shipper: Shipper, status: RemoteStatus) -> bool:
+        """Return whether that shard needs a full sync, and has old or copied keys that this one owns too."""
+        origins, place = status.origins, shipper.remote.place
+        if not has_part_of_keys(origins) or old_keys.is_deciding(status):
+            return bool(origins.get(FILL, 0) % 2)
+        return any(slot(Slot.PAGE, one) in origins for one in self._positions.shared(place, origins, place))
 
     def _has_reachable_keys(self, shipper: Shipper) -> bool:
         statuses = (self._env.peers.status_of(one, shipper.remote.shard.name) for one in shipper.remote.shard.members)
         return any(one and (one.remains or (one.log_id and one.position > START)) for one in statuses)
+
+    def prepare(self, fill: Round, sources: Sequence[Shipper], *, is_outdated: bool) -> None:
+        """Tell a new full sync which of the shard's keys stay."""
+        if is_outdated:
+            fill.is_partial = not self._are_all_of(sources[0].remote.datacenter, sources)
+        else:
+            part = CopiedPart(self._copy.origins, self._positions, sources)
+            fill.keeps_keys, fill.adding = bool(part.missing), part.behind
+
+    def would_undo(self, fill: Round, source: Shipper, seen: Seen) -> bool:
+        """Return whether a source's first page shows a rollback, of which its status said nothing yet."""
+        place = source.remote.place
+        is_unchecked = place not in fill.results and place not in fill.adding
+        return is_unchecked and bool(floors_beyond(self._copy.origins, self._positions, place, seen))
+
+    # ---- an operator
+
+    def accept_part(self) -> None:
+        """Give up whatever keeps the full sync from continuing with the most complete datacenter."""
+        _, sources = self._datacenters()[0]
+        self._given_up.update(self._obstacles(sources), self._unfinished)
+
+    def _is_given_up(self, shipper: Shipper) -> bool:
+        is_stored = self._copy.origins.get(slot(Slot.GIVEN_UP, shipper.remote.place)) == self._number
+        return is_stored or shipper in self._given_up or self.lost >= set(shipper.remote.shard.members)
+
+    def decision(self) -> dict[int, int]:
+        """Return the origins that keep the operator's orders for this full sync through restarts and elections."""
+        return {slot(Slot.GIVEN_UP, one.remote.place): self._number for one in self._shippers if self._is_given_up(one)}
+
+    @property
+    def _number(self) -> int:
+        """Slot.FILL during the running full sync, or during the next one."""
+        return self._copy.origins.get(FILL, 0) | 1
 
     def choice_between(self, sources: Collection[Shipper]) -> Diagnosis:
         """Offer the choice between keys without a position and the sources that may be missing their writes."""
@@ -117,24 +165,26 @@ class FillSources:
         own = "the deletions that either side lacks, and its unsent writes of keys that the others have too"
         return Diagnosis(reason, (), [*choices, Choice(own, leader=self._env.me)])
 
-    def diagnosis(self, away: Collection[Shipper]) -> Diagnosis | None:
+    def diagnosis(self, away: Collection[Shipper], *, is_outdated: bool) -> Diagnosis | None:
         """Say why no full sync is running. `away` are the shards that have been silent for longer than an election."""
         absent = [member for one in away for member in one.remote.shard.members]
         is_partial = has_part_of_keys(self._copy.origins)
+        if is_outdated and away:
+            reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
+            return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
         if is_partial and len(away) == len(self._shippers):
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if shards := [one.remote.shard for one in self._awaited if one in away]:
-            return self._without_majority(shards)
+            return self._without_majority(shards, "its full sync is unfinished" if is_partial else "it is empty")
         if is_partial and all(one.status or one in away for one in self._shippers):
             reason = "its full sync is unfinished, and no reachable datacenter is known to have the keys of its source"
-            gives_up = "the keys that it has not copied and that the others lack; a transaction can stay incomplete"
-            return Diagnosis(reason, absent, [Choice(gives_up, leader=self._env.me)])
+            return Diagnosis(reason, absent, [Choice(PART_GIVES_UP, leader=self._env.me)])
         return None
 
-    def _without_majority(self, shards: Collection[Shard]) -> Diagnosis:
+    def _without_majority(self, shards: Collection[Shard], state: str) -> Diagnosis:
         """There is no choice to give up keys that a reachable replica has. Requests fail over to that one."""
-        reason = "it is empty, and the remote shards with its keys have no majority; start or replace their nodes"
+        reason = f"{state}, and the remote shards with its keys have no majority; start or replace their nodes"
         routes = self._env.peers.routes.keys()
         dead = [one for shard in shards if routes.isdisjoint(shard.members) for one in shard.members]
         absent = [one for shard in shards for one in shard.members if one not in routes]

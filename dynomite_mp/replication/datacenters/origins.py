@@ -52,6 +52,8 @@ class Slot(IntEnum):
     # of an origin and 1: the same for its writes; of an origin: the keys have stayed, and may have its writes to here
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
+    GIVEN_UP = 15  # of a place: the number in FILL of the full sync that an operator has let go on without its keys
+    REPLACED = 16  # of an own base and a place: that place has replaced its keys, so the base has none of them
     FLUSH = 20
     """Of a place: the time of its last flush. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
     PASSED = 21  # of an origin: a catch-up from a third datacenter has passed over its entries up to here;

@@ -10,7 +10,7 @@ from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, R
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Seen
-from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, remote_origins, slot
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
@@ -40,7 +40,9 @@ class Round:
     is_full: bool = False
     is_portable: bool = False
     keeps_keys: bool = False
-    """The shard has keys from an earlier source, of which these sources know nothing."""
+    """The shard has keys from an earlier source, whose writes these sources are missing."""
+    adding: set[int] = field(default_factory=set)
+    """The places of the sources that own those keys. They delete no key, and the other sources replace their ranges."""
     is_partial: bool = False
     """The shard's keys have no position, and these sources own only some of them. The rest stay."""
     results: dict[int, Seen] = field(default_factory=dict)
@@ -60,7 +62,8 @@ class Round:
     """If the round only looks for such results: the origins of the shard and of the source."""
 
     def plan(self, *, is_full: bool) -> None:
-        deletes = self.has_keys and self.mode is not Mode.ADDS and not self.keeps_keys
+        only_adds = self.mode is Mode.ADDS or (self.sources and self.sources[0].shipper.remote.place in self.adding)
+        deletes = self.has_keys and not only_adds
         scans = FULL[: 1 + bool(deletes)] if is_full else ()
         passes = (Pass(which=Keys.EXPIRING),) if self.mode is Mode.RELOADS else (*scans, CHANGED)
         self.passes, self.is_full, self.cursor, self.fetch = deque(passes), is_full, 0, None
@@ -112,7 +115,8 @@ class Round:
     def bases(self, positions: Positions, *, is_first: bool, is_last: bool) -> dict[int, int]:
         """Return the origins of a page after which the other datacenters must scan all keys."""
         if is_first and self.is_partial:
-            return positions.new_base() | {slot(Slot.FILL, one.remote.place): 1 for one, _ in self.sources}
+            places = [one.remote.place for one, _ in self.sources]
+            return _base_without(places, positions) | {slot(Slot.FILL, one): 1 for one in places}
         gives_up = self.mode is Mode.REPLACES and (is_first or is_last)  # a third datacenter may have those writes
         return positions.new_base() if gives_up else {}
 
@@ -130,7 +134,7 @@ class Round:
         if self.mode is Mode.FILLS:
             origins[slot(Slot.FILL)] = stored.get(slot(Slot.FILL), 0) // 2 * 2 + 2
             origins |= {slot(Slot.FLOOR, one): last for one, last in self.floor.items() if not is_base(last)}
-        return origins | positions.new_base() if self.keeps_keys else origins
+        return origins | _base_without(self.results.keys() - self.adding, positions) if self.keeps_keys else origins
 
     def _joins_bases(self, positions: Positions) -> bool:
         """Return whether the added keys need a base of their own. A third datacenter may join the same bases in another
@@ -139,32 +143,30 @@ class Round:
         return has_third and any(bases_beyond(positions.now(place), seen) for place, seen in self.results.items())
 
 
+def _base_without(places: Collection[int], positions: Positions) -> dict[int, int]:
+    """Return the origins of a new base, which has no keys of those places."""
+    base = positions.new_base()
+    return base | {slot(Slot.REPLACED, origin, one): 1 for origin in base for one in places}
+
+
 def bases_beyond(vector: Seen, other: Seen) -> list[tuple[int, int]]:
     """Return the time and the origin of each base that only the first vector has."""
     return [(last, origin) for origin, last in vector.items() if is_base(last) and not other.get(origin)]
 
 
-def new_round(
-    mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int], positions: Positions,
-    *, is_outdated: bool,
-) -> Round:  # fmt: skip
+def without_replaced(vector: Seen, stored: Mapping[int, int], place: int) -> Seen:
+    """Return a shard's vector without the bases that have no keys of that place. `stored` are that shard's origins."""
+    return {one: last for one, last in vector.items() if slot(Slot.REPLACED, one, place) not in stored}
+
+
+def new_round(mode: Mode, sources: Sequence[Shipper], logged: Seen | None, stored: Mapping[int, int]) -> Round:
     own = Round(mode, deque(Source(one, one.target) for one in sources), logged)
     for status in (one.status for one in sources if one.status):
         if mode is Mode.RELOADS or (mode is Mode.ADDS and logged):
             own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
         else:
             own.notices |= notices_of(status, stored)
-    own.keeps_keys = mode is Mode.FILLS and not is_outdated and bool(unknown_origins(sources, stored, positions))
     return own
-
-
-def unknown_origins(sources: Collection[Shipper], stored: Mapping[int, int], positions: Positions) -> set[int]:
-    """Return the origins whose writes the shard's values may have, and of which these sources have nothing."""
-    held = {one for one, last in remote_origins(stored).items() if last or stored.get(slot(Slot.COPIED, one))}
-    for place, status in ((one.remote.place, one.status) for one in sources if one.status):
-        # A source may know an origin only for the keys of another shard.
-        held -= {status.origin, *(one for one, last in positions.shared(place, status.origins, place).items() if last)}
-    return held
 
 
 def has_expired_keys(source: RemoteStatus, stored: Mapping[int, int], own: int) -> bool:

@@ -24,6 +24,7 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.protocol.log.entries import RESERVED, START, Position
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
+from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS
 from dynomite_mp.replication.log.ports import Limits
@@ -239,6 +240,10 @@ class LocalSteps:
     def has_started_empty(self) -> bool:
         """Whether a replica has lost the keys of the switch, and no operator has accepted that."""
         return any(one.copy.ballot.empty_at and one.copy.ballot.has_lost_writes for one in self._replicas)
+
+    @property
+    def has_part_of_keys(self) -> bool:
+        return any(has_part_of_keys(one.copy.origins) for one in self._replicas)
 
     @property
     def has_job(self) -> bool:

@@ -120,6 +120,8 @@ def _check_node(
         problem = f"waits for moved keys that only {min(holders)} may have", "first follow dynomite-mp recover"
     elif own.has_started_empty:
         problem = "has lost moved keys", "start the former owners, and then run dynomite-mp recover --accept-loss"
+    elif own.has_part_of_keys and lost:
+        problem = "has only a part of its keys", "wait for its full sync; if that is stuck, follow dynomite-mp recover"
     elif is_new and own.keys:
         problem = "has keys in its datastore", "empty it; to keep those keys, copy them with dynomite-mp import"
     elif not is_new and (not own.is_member or own.places != places_of(current)):

@@ -104,6 +104,34 @@ def test_the_survivors_of_a_lost_datacenter_become_equal_without_a_repair(cluste
         wait_for(lambda: is_normal(lost), PATIENCE_S, "the node to be filled")
 
 
+def test_a_part_of_the_keys_is_served_only_by_an_order_after_the_source_has_lost_its_disk():
+    def count(node):
+        with node.store() as store:
+            return store.call("DBSIZE")
+
+    def recover(*options):
+        return new.command("recover", "--conf", str(new.conf_path), *options, timeout_s=60)
+
+    with running_cluster(dict(list(LAYOUT.items())[:2]), **SETTINGS) as cluster:
+        source, new = cluster.nodes
+        new.stop()
+        damage.lose_disk(new)
+        for start in range(0, 100_000, 1000):
+            write(source, "MSET " + " ".join(f"k{number} v" for number in range(start, start + 1000)))
+        new.start(wait=False)
+        wait_for(lambda: count(new) > 100, PATIENCE_S, "the first pages")
+        source.kill()
+        lost = "--lost", "dc1", "--yes", "--conf", str(new.conf_path)
+        assert "has only a part of its keys" in new.command("topology", "apply", *lost, timeout_s=60).stderr
+        damage.lose_disk(source)
+        source.start(wait=False)
+        wait_for(lambda: "recover --elect" in recover().stdout, PATIENCE_S, "the choice")
+        copied = contents(new, b"k").keys()
+        assert 0 < len(copied) < 100_000 and not any(map(is_normal, cluster.nodes))
+        assert recover("--elect", new.host, "--yes").returncode == 0
+        wait_held(cluster.nodes, "k", {key.decode(): b"v" for key in copied})
+
+
 def test_a_datacenter_of_the_last_release_fills_an_upgraded_one_and_exchanges_writes_with_it():
     with releases.earlier_cluster(releases.LAST, dict(list(LAYOUT.items())[:2]), **SETTINGS) as cluster:
         old, new = cluster.nodes

@@ -3,13 +3,15 @@
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
-from dynomite_mp.workers.io.log.report import recovery_rows
+from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.workers.io.log.report import node_id_of, recovery_rows
 from tests.sim.log.datacenters import settled
 from tests.sim.log.runs import FAULTS, ask, partition, started
 from tests.sim.log.scripts import stored
-from tests.unit.replication.log.test_catch_up import write
+from tests.unit.replication.log.test_catch_up import leader, write
 
 KEYS = [f"k{number}" for number in range(200)]
+TINY_TABLE = Limits(log_bytes=2000, recent_bytes=500)
 
 
 def syncing(remote, empty):
@@ -30,7 +32,7 @@ def keys_of(machine):
 
 def elect(machine):
     (row,) = recovery_rows(machine.node)
-    assert "its full sync is unfinished" in row.reason and row.nodes == (f"{machine.datacenter}/r0/0",)
+    assert "its full sync is unfinished" in row.reason and row.nodes == (node_id_of(machine.member),)
     machine.happen(machine._life, machine.node.decide, Decide(leader=machine.member))
 
 
@@ -91,3 +93,110 @@ def test_two_datacenters_with_a_part_of_the_keys_end_with_the_keys_of_both(first
         world.run(3)
     settled(world)
     assert [keys_of(one) for one in machines] == [copied] * 3
+
+
+def test_an_empty_shard_waits_for_the_one_of_two_source_shards_that_has_a_part_of_its_keys():
+    world, (source, whole, new) = syncing([(1, 2)], 1)
+    FAULTS["new_machine"](world, source)()
+    world.run(6)
+    copied = keys_of(new)
+    assert "nothing was executed" in ask(source, "GET", min(copied)).text
+    assert ask(source, "GET", min(keys_of(whole))) == b"v"
+    elect(new)
+    settled(world)
+    assert keys_of(source) == copied | keys_of(whole) < set(KEYS)
+
+
+def with_one_lost_source(limits=None):
+    """Return the world, a source shard that is copied, a dead one of which a part is copied, and the receiver."""
+    world = started(0, 1, 2, limits or Limits(), remote=[(1, 1)], delay_ms=10)
+    *sources, new = world.machines.values()
+    write(new, *(f"SET {key} v" for key in KEYS))
+    settled(world)
+    FAULTS["new_machine"](world, new)()
+    assert world.run(5, lambda: all(keys_of(new) & keys_of(one) for one in sources))
+    lost, kept = sorted(sources, key=lambda one: keys_of(one) <= keys_of(new))
+    lost.kill()
+    world.run(3)
+    assert not keys_of(lost) <= keys_of(new)
+    return world, kept, lost, new
+
+
+def forget_deletion(machine, key):
+    """Delete a key, and overflow the machine's log and its table of changed keys."""
+    world, (shard,) = machine.world, (one.shard for one in machine.node.replicas.values())
+    fillers = filter(world.keys_in(shard), (b"filler:%d" % number for number in range(400)))
+    write(machine, f"DEL {key}", *(f"SET {one.decode()} v" for one in fillers))
+    world.run(8)
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_the_deletions_of_a_source_shard_stay_if_the_sync_goes_on_without_the_other_one(is_replaced):
+    world, kept, lost, new = with_one_lost_source(TINY_TABLE)
+    expected = keys_of(new) - {key := min(keys_of(kept))}
+    forget_deletion(kept, key)
+    if not is_replaced:
+        (row,) = recovery_rows(new.node)
+        assert row.reason.startswith("its full sync is unfinished")
+        new.happen(new._life, new.node.decide, Decide([lost.member]))
+        world.run(3)
+    FAULTS["new_machine"](world, lost)()
+    world.run(3)
+    if is_replaced:
+        elect(new)
+    settled(world)
+    assert keys_of(new) == keys_of(kept) | keys_of(lost) == expected
+
+
+def test_a_source_shard_that_forgets_a_deletion_just_after_such_a_sync_does_not_get_the_key_back():
+    world, kept, lost, new = with_one_lost_source(TINY_TABLE)
+    expected = keys_of(new) - {key := min(keys_of(kept))}
+    new.happen(new._life, new.node.decide, Decide([lost.member]))
+    assert world.run(3, lambda: not leader(new).exchange.is_filling, every_us=0)
+    heal = partition(world, [new.member])
+    forget_deletion(kept, key)
+    heal()
+    FAULTS["new_machine"](world, lost)()
+    settled(world)
+    assert keys_of(new) == keys_of(kept) | keys_of(lost) == expected
+
+
+def test_the_order_survives_a_restart_during_the_rest_of_the_sync():
+    world, _, lost, new = with_one_lost_source()
+    pages = world.counts["log_synced_keys"]
+    new.happen(new._life, new.node.decide, Decide([lost.member]))
+    assert world.run(3, lambda: world.counts["log_synced_keys"] > pages)
+    world.run(0.005)
+    assert leader(new).exchange.is_filling
+    FAULTS["kill"](world, new)()
+    world.run(4)
+    assert ask(new, "GET", min(keys_of(new) & keys_of(lost))) == b"v"
+
+
+@pytest.mark.parametrize("is_restored", [True, False], ids=["restored source", "lagging third datacenter"])
+def test_older_values_replace_copied_ones_without_marks_only_by_an_order(is_restored):
+    world = started(0, 1, 1, TINY_TABLE, remote=[(1, 1)] * (2 - is_restored), delay_ms=10)
+    source, *third, new = world.machines.values()
+    write(source, *(f"SET {key} old" for key in KEYS[:100]))
+    settled(world)
+    keys, disks = source.store.snapshot(), source.files()
+    restarts = [FAULTS["kill"](world, one) for one in third]
+    write(source, *(f"SET {key} new" for key in KEYS))
+    world.run(8)
+    FAULTS["new_machine"](world, new)()
+    assert world.run(5, lambda: len(keys_of(new)) > 60)
+    source.kill()
+    world.run(0.5)
+    copied, source.store.keys = keys_of(new), keys
+    source.restore(disks)
+    (source.start if is_restored else restarts[0])()
+    world.run(8)
+    assert keys_of(new) == copied and {stored(new, key) for key in copied} == {b"new"}
+    if is_restored:
+        elect(new)
+    else:
+        new.happen(new._life, new.node.decide, Decide([source.member]))
+        world.run(5)
+        FAULTS["new_machine"](world, source)()
+    settled(world)
+    assert keys_of(source) == keys_of(new) == copied | set(KEYS[:100])
