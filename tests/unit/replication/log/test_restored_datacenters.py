@@ -105,6 +105,22 @@ def test_the_old_keys_stay_if_the_other_datacenter_has_lost_its_own():
     assert settle(world) == expected(deleted=b"old", changed=b"old")
 
 
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_only_shard_with_newer_keys_replaces_its_range_of_an_old_copy(is_interrupted):
+    world, copies = changed((1, 1))
+    (kept, emptied), (restored,) = stop(world, "dc1"), stop(world, "dc2")
+    newer = expected(changed=0).keys() & kept.store.keys.values.keys()
+    (owns,) = map(world.keys_in, world.map.layout.shards_at(world.map.ids[kept.address]))
+    start([kept])
+    start([emptied], empty([emptied]), with_files=False)
+    start([restored], copies)
+    if is_interrupted:
+        assert world.run(10, lambda: any(restored.store.keys.values[key] == b"new" for key in newer), every_us=0)
+        start(stop(world, "dc2"))
+    older = {key: b"old" for key in expected(deleted=0, changed=0) if not owns(key)}
+    assert settle(world) == older | dict.fromkeys(newer, b"new")
+
+
 def test_an_empty_datacenter_waits_for_restored_replicas_that_have_no_leader():
     world, copies = changed((3, 1))
     (emptied, *others), (restored, *late) = stop(world, "dc1"), stop(world, "dc2")
