@@ -473,7 +473,7 @@ class CatchUp:
             origins |= self.floors.stored(shipper)
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
-        origins |= self._fills.decision() if is_first and mode is Mode.FILLS else {}
+        origins |= own.decision if is_first else {}
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         if is_last := self._advance(own, values):

@@ -27,10 +27,7 @@ from dynomite_mp.replication.log.shards import Shard
 
 Sources = dict[Shipper, RemoteStatus]
 FILL: Final = slot(Slot.FILL)
-PART_GIVES_UP: Final = (
-    "the keys that neither it nor a serving datacenter has; older values may replace its own, and a transaction may "
-    "stay incomplete"
-)
+PART_COSTS: Final = "; older values may replace its own, deleted keys may return, and a transaction may stay incomplete"
 
 
 class FillSources:
@@ -110,7 +107,18 @@ class FillSources:
         if self._is_cache or not has_part_of_keys(self._copy.origins):
             return []
         places = CopiedPart(self._copy.origins, self._positions, sources).missing
+        places |= {one.remote.place for one in self._untrusted(sources) if self.has_followed(one, self._sources[one])}
         return [one for one in self._shippers if one.remote.place in places and not self._is_given_up(one)]
+
+    def _untrusted(self, sources: Collection[Shipper]) -> list[Shipper]:
+        """Return the sources that may not replace the keys with which an interrupted sync began; see old_keys.py."""
+        statuses = ((one, self._sources[one]) for one in sources if self._had_old_keys)
+        others = ((one, own) for one, own in statuses if slot(Slot.TRUSTED, own.origin) not in self._copy.origins)
+        return [one for one, status in others if not (self.has_followed(one, status) and self.is_as_new(one, status))]
+
+    @property
+    def _had_old_keys(self) -> bool:
+        return self._copy.origins.get(slot(Slot.TRUSTED)) == self._number
 
     def _holds_keys(self, shipper: Shipper, status: RemoteStatus) -> bool:
         """Return whether that shard needs a full sync, and has old or copied keys that this one owns too."""
@@ -125,11 +133,17 @@ class FillSources:
 
     def prepare(self, fill: Round, sources: Sequence[Shipper], *, is_outdated: bool) -> None:
         """Tell a new full sync which of the shard's keys stay."""
+        given_up = filter(self._is_given_up, self._shippers)
+        fill.decision = {slot(Slot.GIVEN_UP, one.remote.place): self._number for one in given_up}
+        is_partial = not self._are_all_of(sources[0].remote.datacenter, sources)
         if is_outdated:
-            fill.is_partial = not self._are_all_of(sources[0].remote.datacenter, sources)
+            fill.is_partial = is_partial
+            fill.decision |= {slot(Slot.TRUSTED, self._sources[one].origin): 1 for one in sources}
+            fill.decision[slot(Slot.TRUSTED)] = self._number
         else:
             part = CopiedPart(self._copy.origins, self._positions, sources)
-            fill.keeps_keys, fill.adding = bool(part.missing), part.behind
+            fill.adding = part.behind | {one.remote.place for one in self._untrusted(sources)}
+            fill.keeps_keys = bool(part.missing or fill.adding) or (is_partial and self._had_old_keys)
 
     def would_undo(self, fill: Round, source: Shipper, seen: Seen) -> bool:
         """Return whether a source's first page shows a rollback, of which its status said nothing yet."""
@@ -147,10 +161,6 @@ class FillSources:
     def _is_given_up(self, shipper: Shipper) -> bool:
         is_stored = self._copy.origins.get(slot(Slot.GIVEN_UP, shipper.remote.place)) == self._number
         return is_stored or shipper in self._given_up or self.lost >= set(shipper.remote.shard.members)
-
-    def decision(self) -> dict[int, int]:
-        """Return the origins that keep the operator's orders for this full sync through restarts and elections."""
-        return {slot(Slot.GIVEN_UP, one.remote.place): self._number for one in self._shippers if self._is_given_up(one)}
 
     @property
     def _number(self) -> int:
@@ -176,16 +186,21 @@ class FillSources:
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if shards := [one.remote.shard for one in self._awaited if one in away]:
-            return self._without_majority(shards, "its full sync is unfinished" if is_partial else "it is empty")
+            return self._without_majority(shards, is_partial=is_partial)
         if is_partial and all(one.status or one in away for one in self._shippers):
             reason = "its full sync is unfinished, and no reachable datacenter is known to have the keys of its source"
-            return Diagnosis(reason, absent, [Choice(PART_GIVES_UP, leader=self._env.me)])
+            gives_up = f"the keys that neither it nor a serving datacenter has{PART_COSTS}"
+            return Diagnosis(reason, absent, [Choice(gives_up, leader=self._env.me)])
+        if self._unfinished and not is_partial:
+            reason = "it is empty, and a remote shard with its keys has not finished its own full sync"
+            return Diagnosis(reason, [one.target.leader for one in self._unfinished], [])
         return None
 
-    def _without_majority(self, shards: Collection[Shard], state: str) -> Diagnosis:
+    def _without_majority(self, shards: Collection[Shard], *, is_partial: bool) -> Diagnosis:
         """There is no choice to give up keys that a reachable replica has. Requests fail over to that one."""
+        state, costs = ("its full sync is unfinished", PART_COSTS) if is_partial else ("it is empty", "")
         reason = f"{state}, and the remote shards with its keys have no majority; start or replace their nodes"
         routes = self._env.peers.routes.keys()
         dead = [one for shard in shards if routes.isdisjoint(shard.members) for one in shard.members]
         absent = [one for shard in shards for one in shard.members if one not in routes]
-        return Diagnosis(reason, absent, [Choice("the keys that only those nodes have", dead)] if dead else [])
+        return Diagnosis(reason, absent, [Choice(f"the keys that only those nodes have{costs}", dead)] if dead else [])

@@ -54,6 +54,8 @@ class Slot(IntEnum):
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
     GIVEN_UP = 15  # of a place: the number in FILL of the full sync that an operator has let go on without its keys
     REPLACED = 16  # of an own base and a place: that place has replaced its keys, so the base has none of them
+    TRUSTED = 17  # the number in FILL of a full sync that has begun with keys without a position;
+    # of an origin: its source may replace those keys
     FLUSH = 20
     """Of a place: the time of its last flush. With 1: the last entry with one at DC_ONE. With 2: a delayed one's id."""
     PASSED = 21  # of an origin: a catch-up from a third datacenter has passed over its entries up to here;

@@ -435,7 +435,7 @@ class Replica(Jobs):
             if isinstance(role, Leader) and role.exchange and getattr(message, "term", role.term) == role.term:
                 role.exchange.on_message(sender, message)
         elif kind is messages.Decide:
-            self._on_decide(message)
+            self.on_decide(message)
         elif kind is messages.Touch:
             self._touch(message.keys)
         elif sender not in self.shard.members or sender in self.copy.ballot.decision.lost:
@@ -519,7 +519,7 @@ class Replica(Jobs):
 
     # ---- an operator's orders
 
-    def _on_decide(self, order: messages.Decide) -> None:
+    def on_decide(self, order: messages.Decide) -> None:
         """Handle an operator's decision. A leader is chosen only where that choice is on offer, because a node has
         replicas of several shards."""
         stuck = self.diagnosis()

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.protocol.log.entries import RESERVED, START, Position
+from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
 from dynomite_mp.replication.log.leader import Leader
@@ -133,10 +134,10 @@ class LocalSteps:
         return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
-        """Stop the elections of this node's replicas from waiting for the nodes that the map calls dead."""
+        """Stop this node's elections and full syncs from waiting for the nodes that the map calls dead."""
         members = [member for one, member in cluster_map.layout.members.items() if one in cluster_map.dead]
         for replica in self._replicas:
-            replica.decide(members)
+            replica.on_decide(Decide(members))
 
     def on_datastore(self, is_connected: bool) -> None:
         if self._intake is not None:

@@ -43,6 +43,7 @@ def test_neither_side_serves_before_an_order_if_the_source_returns_empty():
     copied = keys_of(new)
     assert 0 < len(copied) < len(KEYS)
     assert all("nothing was executed" in ask(one, "GET", min(copied)).text for one in (source, new))
+    assert [row.nodes for row in recovery_rows(source.node)] == [(node_id_of(new.member),)]
     elect(new)
     settled(world)
     assert keys_of(source) == keys_of(new) == copied and ask(source, "INCR", "n") == 1

@@ -121,6 +121,42 @@ def test_the_only_shard_with_newer_keys_replaces_its_range_of_an_old_copy(is_int
     assert settle(world) == older | dict.fromkeys(newer, b"new")
 
 
+def test_a_source_shard_that_returns_empty_during_the_sync_of_an_old_copy_deletes_no_key():
+    world, copies = changed((1, 1))
+    sources = [one for one in world.members if one.datacenter == "dc1"]
+    start(restored := stop(world, "dc2"), copies)
+
+    def newer():
+        return {key for key, value in restored[0].store.keys.values.items() if value == b"new"}
+
+    assert world.run(10, newer, every_us=0)
+    stop(world, "dc2"), stop(world, "dc1")
+    kept, emptied = sorted(sources, key=lambda one: newer().isdisjoint(one.store.keys.values))
+    (owns,) = map(world.keys_in, world.map.layout.shards_at(world.map.ids[kept.address]))
+    start([kept])
+    start([emptied], empty([emptied]), with_files=False)
+    world.run(4)
+    start(restored)
+    older = {key: b"old" for key in expected(deleted=0, changed=0) if not owns(key)}
+    assert settle(world) == older | dict.fromkeys(filter(owns, expected(changed=0)), b"new")
+
+
+def test_declaring_the_source_lost_during_a_change_ends_an_unfinished_sync():
+    world, copies = changed((1, 1))
+    world.change(add=[("dc2", "r0")], rate=1)
+    world.run(1)
+    start(restored := stop(world, "dc2"), copies)
+    (machine,) = restored
+    assert world.run(10, lambda: b"new" in machine.store.keys.values.values(), every_us=0)
+    dead = [world.map.ids[one.address] for one in stop(world, "dc1")]
+    world.run(5)
+    key = next(key.decode() for key, value in machine.store.keys.values.items() if value == b"new")
+    assert "nothing was executed" in ask(machine, "GET", key).text
+    machine.happen(machine.life, machine.mover.declare_lost, dead)
+    world.run(5)
+    assert ask(machine, "GET", key) == b"new"
+
+
 def test_an_empty_datacenter_waits_for_restored_replicas_that_have_no_leader():
     world, copies = changed((3, 1))
     (emptied, *others), (restored, *late) = stop(world, "dc1"), stop(world, "dc2")

@@ -6,6 +6,7 @@ from tests.sim.log.move_disasters import MovingDisaster
 
 SEEDS = {
     "a copied floor is only for the keys of its source": 82,
+    "an interrupted sync of an old copy meets a source that has lost its keys": 378,
     "an unfinished fill meets keys from before a log": 415,
     "the successor of an interim leader doubts its clock too": 777,
     "a datastore returns to a state from before the cleanup": 914,
