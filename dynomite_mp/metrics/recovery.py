@@ -36,7 +36,8 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
                 stuck[-1] |= {"waits_for": waits_for, "choices": choices}
             elif shard.level == "none" and all(row.role == "unreachable" for row in shard.replicas):
                 absent = [survey.address(row.address) for row in shard.replicas]
-                stuck.append({"datacenter": dc, "shard": shard.name, "reason": "no replica is reachable"})
+                reason = "no replica is reachable; start its nodes, with empty disks only if theirs are lost"
+                stuck.append({"datacenter": dc, "shard": shard.name, "reason": reason})
                 stuck[-1] |= {"waits_for": absent, "choices": []}
     lost = {survey.address(one) for own in rows.values() for row in own if row.state == DECLARED for one in row.nodes}
     losses = [f"{dc}/{shard}" for (dc, shard), own in rows.items() if any(row.state == LOSS for row in own)]

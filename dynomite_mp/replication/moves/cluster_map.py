@@ -159,8 +159,8 @@ class ClusterMap(MapFields):
         return ClusterMap(self.cluster, version, generation, nodes, rate=self.rate, switched_us=self.switched_us)
 
     def recovered(self, dead: Iterable[str]) -> "ClusterMap":
-        """Abort the change if it has not switched."""
-        return self.aborted()._replace(dead=tuple(sorted({*dead, *self.lost})))
+        """Abort the change if it has not switched. An earlier decision holds until its node returns."""
+        return self.aborted()._replace(dead=tuple(sorted({*dead, *self.dead, *self.lost})))
 
     def returned(self, one: str) -> "ClusterMap":
         """End the decision about a node. Otherwise a restored node would apply it when that node is absent again."""

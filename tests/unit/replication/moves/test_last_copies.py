@@ -83,6 +83,19 @@ def test_the_keys_go_underneath_later_writes_and_not_to_a_healthy_shard(fault):
     assert values_of(world) == dict.fromkeys(KEYS - {deleted, healthy}, b"7") | {counted: b"8", replaced: b"x"}
 
 
+def test_nodes_that_are_declared_lost_one_by_one_all_stay_declared():
+    world, old, _ = switching(4)
+    dead = [one for one in world.members if one is not old][:2]
+    for machine in dead:
+        FAULTS["new_machine"](world, machine)
+    world.run(3)
+    for machine in dead:
+        old.happen(old.life, old.mover.declare_lost, [world.map.ids[machine.address]])
+        world.run(3)
+    assert set(old.mover.map.dead) == {world.map.ids[one.address] for one in dead}
+    assert status_of(old.mover)["unreachable"] == []
+
+
 def test_declaring_the_only_new_owner_lost_deletes_no_key():
     world, old, new = switching()
     FAULTS["new_machine"](world, new)
