@@ -32,7 +32,7 @@ Invariants:
 
 import logging
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
@@ -400,7 +400,7 @@ class CatchUp:
         cursor, which = 0 if keys else own.cursor, own.passes[0].which
         fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
         own.fetch = fetch._replace(is_portable=own.is_portable)
-        own.index, own.arrived, own.moved_ms = 0, {}, self._env.now_ms
+        own.index, own.arrived, own.rest, own.moved_ms = 0, {}, [], self._env.now_ms
         self._send(own, own.fetch)
 
     def _send(self, own: Round, fetch: RemoteFetch) -> None:
@@ -416,7 +416,7 @@ class CatchUp:
     def on_values(self, values: RemoteValues) -> None:
         own = self._round
         if own is not None and own.fetch is not None and values.scan == own.fetch.scan and values.number >= own.index:
-            own.arrived[values.number] = values
+            own.arrived.setdefault(values.number, values)
 
     @property
     def next_page(self) -> tuple[int, Seen | None] | None:
@@ -426,10 +426,12 @@ class CatchUp:
             return None
         return own.sources[0].shipper.remote.place, own.arrived[own.index].seen if own.has_keys else None
 
-    def try_page(self, executor: Executor) -> Job[bool]:
+    def try_page(self, executor: Executor, fitting: Callable[[Iterable[bytes]], int]) -> Job[bool]:
         """Return whether the next page can be taken. After a refusal, the catch-up asks for ordinary commands."""
         own = self._round
         assert own is not None
+        if own.has_keys and own.mode is not Mode.RELOADS:
+            own.split(fitting)
         values = [write for _, writes, _ in own.arrived[own.index].rows for write in writes]
         if not (own.is_portable or (yield from executor.accepts(values))):
             own.is_portable, own.fetch = True, None
@@ -490,10 +492,6 @@ class CatchUp:
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:
         """Return whether that was the last page."""
-        assert own.fetch is not None
-        own.index, own.moved_ms, own.failures = own.index + 1, self._env.now_ms, 0
-        if values.cursor is not None:
-            own.cursor = own.cursor if own.fetch.keys else values.cursor
-            self._send(own, own.fetch._replace(until=own.index + PAGES_AHEAD, have={}, keys=(), is_credit=True))
-            return False
-        return own.end_fetch()
+        if (credit := own.advance(values, self._env.now_ms, PAGES_AHEAD)) is not None:
+            self._send(own, credit)
+        return not own.sources

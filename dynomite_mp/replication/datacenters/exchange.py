@@ -324,7 +324,8 @@ class Peering:
         return seen is None or self.history.read_some(place, seen, may_skip=False)
 
     def merge_page(self, executor: Executor) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
-        if not (yield from self.catch_up.try_page(executor)) or (page := self.catch_up.take_page()) is None:
+        is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)
+        if not is_readable or (page := self.catch_up.take_page()) is None:
             return None
         if page.mode in (Mode.ADDS, Mode.RELOADS):
             missing = set((yield from self._copy.datastore.missing([key for key, _, _ in page.values.rows])))

@@ -36,7 +36,7 @@ EARLIER_ENTRIES: Final = 1000  # a new leader reads these too, for the lifetimes
 DROPPED_AT_ONCE: Final = 5000  # writes
 KEY_SHARE: Final = 32  # of history_bytes; a key's older writes count as marks
 LOADED_PER_PAUSE: Final = 5000
-LOADED_PER_TURN: Final = 1000  # before a merge; clients get a turn in between
+LOADED_PER_TURN: Final = 1000  # before a merge, or for a page; clients get a turn in between
 
 
 class MergeHistory:
@@ -165,6 +165,20 @@ class MergeHistory:
                 return False
         return True
 
+    def fitting(self, keys: Iterable[bytes]) -> int:
+        """Return how many of a page's keys one transaction takes, and load their history.
+
+        A copied value is compared with every write of its key, and those writes may be repeated on top of it."""
+        window, most_bytes = self.window, self._env.limits.history_bytes
+        count = writes = 0
+        for key in keys:
+            if window.is_on_disk:
+                self.loaded += window.load(key, most_bytes // KEY_SHARE, None)
+            count, writes = count + 1, writes + (len(window.keys[key].items) if key in window.keys else 0)
+            if writes > LOADED_PER_TURN or window.size_bytes > most_bytes + most_bytes // KEY_SHARE:
+                break
+        return count
+
     @property
     def slice_writes(self) -> int:
         """So many writes of one origin are merged between two turns of the clients. In memory, a slice grows with the
@@ -202,7 +216,7 @@ class MergeHistory:
         floor = {} if covers(seen, floor) else floor
         if window.is_on_disk:
             keys = dict.fromkeys(keys)
-            yield from self._load(keys, self._accumulations(writes, deadlines or {}))
+            yield from self._load(keys, None if is_page else self._accumulations(writes, deadlines or {}))
         has_omitted = bool(window.omitted) and not window.omitted.keys().isdisjoint(keys)
         if is_covered and not (has_omitted or window.has_marks or ranges or floor):
             return {}
@@ -234,10 +248,11 @@ class MergeHistory:
                 found[key] = label if found.get(key, label) == label else ""
         return found
 
-    def _load(self, keys: Iterable[bytes], accumulations: Mapping[bytes, str]) -> Job[None]:
+    def _load(self, keys: Iterable[bytes], accumulations: Mapping[bytes, str] | None) -> Job[None]:
         paused, most_bytes = self.loaded, self._env.limits.history_bytes // KEY_SHARE
         for key in keys:
-            self.loaded += self.window.load(key, most_bytes, accumulations.get(key, ""))
+            accumulation = None if accumulations is None else accumulations.get(key, "")
+            self.loaded += self.window.load(key, most_bytes, accumulation)
             if self.loaded > paused + LOADED_PER_PAUSE:
                 paused = self.loaded
                 yield from self._copy.datastore.pause()

@@ -1,11 +1,12 @@
 """The receiver's state of one catch-up. See catch_up.py."""
 
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
@@ -55,6 +56,7 @@ class Round:
     fetch: RemoteFetch | None = None
     index: int = 0
     arrived: dict[int, RemoteValues] = field(default_factory=dict)
+    rest: list[tuple[bytes, Sequence[Write], bytes]] = field(default_factory=list)  # see `split`
     moved_ms: float = 0.0
     failures: int = 0
     notices: dict[int, int] = field(default_factory=dict)
@@ -77,7 +79,7 @@ class Round:
 
     def repeats(self, tried: Collection[Shipper]) -> bool:
         """Return whether it only fetches more changed keys from one of these sources."""
-        is_full = self.is_full and self.sources  # `end_fetch` plans the next source's scan
+        is_full = self.is_full and self.sources  # `_end_fetch` plans the next source's scan
         return self.mode is Mode.MERGES and bool(tried) and not is_full and all(one in tried for one, _ in self.sources)
 
     def check_timeout(self, now_ms: float, silence_ms: int) -> None:
@@ -97,8 +99,28 @@ class Round:
                 self.passes.popleft()
         return keys
 
-    def end_fetch(self) -> bool:
-        """Return whether it was the last one."""
+    def split(self, fitting: Callable[[Iterable[bytes]], int]) -> None:
+        """Keep only the keys of the next page that fit into one transaction. The others follow as a page of their own,
+        as if the source had read two pages at the same entry."""
+        values = self.arrived[self.index]
+        count = fitting(key for key, _, _ in values.rows)
+        self.arrived[self.index] = values._replace(rows=values.rows[:count])
+        self.rest[:0] = values.rows[count:]
+
+    def advance(self, values: RemoteValues, now_ms: float, pages_ahead: int) -> RemoteFetch | None:
+        """Go on behind a page. Return the credit for the source's next one. No source is left after the last page."""
+        assert self.fetch is not None
+        if self.rest:
+            self.arrived[self.index], self.rest = values._replace(rows=self.rest), []
+            return None
+        self.index, self.moved_ms, self.failures = self.index + 1, now_ms, 0
+        if values.cursor is None:
+            self._end_fetch()
+            return None
+        self.cursor = self.cursor if self.fetch.keys else values.cursor
+        return self.fetch._replace(until=self.index + pages_ahead, have={}, keys=(), is_credit=True)
+
+    def _end_fetch(self) -> None:
         assert self.fetch is not None
         self.cursor, self.fetch = self.own_after if self.fetch.keys else 0, None
         if not self.cursor:
@@ -106,7 +128,6 @@ class Round:
         if not self.passes:
             self.sources.popleft()
             self.plan(is_full=True)
-        return not self.sources
 
     def page_of_keys(self, source: Shipper, values: RemoteValues, *, is_last: bool) -> Page:
         """Return a page of Mode.RELOADS. It has no values, so it claims no writes."""

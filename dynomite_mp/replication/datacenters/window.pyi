@@ -64,10 +64,11 @@ class Window:
     def flush(self) -> None: ...
     def accumulation_of(self, write: Write) -> str:
         """Return the write's label if it only accumulates, and otherwise ""."""
-    def load(self, key: bytes, most_bytes: int, accumulation: str = "") -> int:
+    def load(self, key: bytes, most_bytes: int, accumulation: str | None = "") -> int:
         """Read the key's latest writes from the disk, unless they are in memory. Return their number.
 
-        `accumulation` is that of all arriving writes of the key."""
+        `accumulation` is that of all arriving writes of the key. None: a copied value arrives. It needs all writes, but
+        a later `load` may drop them again."""
     def evict(self, most_bytes: int) -> None: ...
     def forget(self, most: int) -> bool:
         """Drop the writes up to `since` from memory. Return whether it has stopped at `most` writes."""

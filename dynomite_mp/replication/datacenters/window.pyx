@@ -324,6 +324,8 @@ cdef class Window:
         self.loaded[key] = True
         count = 0 if is_loaded else self.read_notes(key, most_bytes)
         if (window := self.keys.get(key)) is not None:
+            if accumulation is None:
+                return count
             window.note_accumulation(accumulation)
             if window.accumulation and len(window.all) > 4 * LAST_FEW:
                 self.item_bytes -= window.shorten()

@@ -2,7 +2,11 @@
 
 from collections import Counter
 
+import pytest
+
+from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
+from dynomite_mp.replication.datacenters.window import Window
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.scratch import ScratchFile
 from tests.kit.operations import Transaction
@@ -77,3 +81,50 @@ def test_no_transaction_waits_for_the_histories_of_all_its_keys(monkeypatch):
     settled(world)
     assert loaded.total() >= 400 and max(loaded.values()) <= 40
     assert [stored(one, f"{{n}}{number}") for number in range(20)] == [b"21"] * 20
+
+
+COUNTERS = [f"n{number}" for number in range(20)]
+
+
+def outage_with_counters(history_bytes):
+    """Only the second datacenter's log overflows. So the first one repeats its increments on the copied values."""
+    world, one, other = datacenters(2, limits=Limits(log_bytes=1 << 20, recent_bytes=1500, history_bytes=history_bytes))
+    heal = isolate(other)
+    write(one, *[f"SET large {'x' * 60_000}"] * 3, *[f"INCR {key}" for key in COUNTERS] * 20)
+    write(other, *[f"INCR {key}" for key in COUNTERS], *[f"SET filler {'x' * 60_000}"] * 30)
+    world.run(2.2)
+    return world, one, other, heal
+
+
+@pytest.mark.parametrize("history_bytes", [150_000, 1 << 20], ids=["on disk", "in memory"])
+def test_no_transaction_waits_for_the_histories_of_a_whole_page(monkeypatch, history_bytes):
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.merge_history.LOADED_PER_TURN", 50)
+    world, one, other, heal = outage_with_counters(history_bytes)
+    take, repeated = Arrivals.take_copied, []
+
+    def counted(arrivals, *arguments):
+        merged = take(arrivals, *arguments)
+        repeated.append(sum(len(writes) for writes, _, _, _ in merged))
+        return merged
+
+    monkeypatch.setattr(Arrivals, "take_copied", counted)
+    heal()
+    settled(world)
+    assert sum(repeated) >= 400 and max(repeated) < 100
+    assert {stored(machine, key) for machine in (one, other) for key in COUNTERS} == {b"21"}
+
+
+def test_a_counter_drops_the_history_again_that_a_page_has_needed():
+    _, one, other = datacenters(2)
+    isolate(other)
+    write(one, *["INCR n"] * 100)
+    history, log = leader(one).exchange.history, leader(one)._copy.log
+    history.window = window = Window(leader(one)._copy, False, log.first - 1, ScratchFile(None))
+    for page in log.pages(0):
+        for entry in page:
+            history.note(entry)
+    assert history.fitting([b"n"]) == 1
+    items = window.keys[b"n"].items
+    assert len(items) == 100
+    window.load(b"n", 1 << 20, window.accumulation_of(items[-1].write))
+    assert len(window.keys[b"n"].items) < 40
