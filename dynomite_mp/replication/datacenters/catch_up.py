@@ -481,14 +481,17 @@ class CatchUp:
         if is_last := self._advance(own, values):
             self._tried |= {shipper} if self._blocked else set()
             self._searched |= {own.search} if own.search else set()
-            origins |= own.result(positions, self._copy.origins)
-            log.info("shard %s: the catch-up from %s is complete", self._name, shipper.remote.datacenter)
+            page = page._replace(result=own.result(positions, self._copy.origins))
         origins |= own.bases(positions, is_first=is_first, is_last=is_last)
-        return page._replace(is_last=is_last, sent=None if page.has_history else own.sent)
+        sent = None if page.has_history else own.sent
+        return page._replace(is_last=is_last, sent=sent, deferrals=own.deferrals_to(shipper.status, positions))
 
     def finish(self) -> None:
         """End the catch-up, once the log has its last page. An operator may have started another one meanwhile."""
-        self._round, self._env.has_update = self._round if self._round and self._round.sources else None, True
+        if self._round is not None and not self._round.sources:
+            self._round.conclude(self._name, self._shippers)
+            self._round = None
+        self._env.has_update = True
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:
         """Return whether that was the last page."""

@@ -6,6 +6,8 @@
     the key has no write that the value is missing       the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
+    only the source's log has its side's writes, and     it is skipped until the source has repeated those writes;
+      they only modify the key                             see deferrals.py
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
     otherwise                                            the side with the latest write wins
 
@@ -24,6 +26,7 @@ from typing import NamedTuple
 
 from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
+from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base, place_of
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
@@ -48,7 +51,7 @@ class Page(NamedTuple):
     is_plain: bool
     """A value without marks has no write that the shard will get again."""
     origins: dict[int, int]
-    """What the transaction stores with the page."""
+    """What the transaction always stores with the page."""
     copied: Mapping[int, int] = {}
     """The source's values may have these writes from an unfinished catch-up."""
     is_last: bool = False
@@ -62,6 +65,14 @@ class Page(NamedTuple):
     """Of a cache: tells whether a write replaces its key's value."""
     sent: set[bytes] | None = None
     """Without history: the keys whose values the shard has sent during this catch-up."""
+    deferrals: Deferrals | None = None
+    result: Mapping[int, int] = {}
+    """Of the last page: the origins that complete the catch-up."""
+
+    @property
+    def stored(self) -> dict[int, int]:
+        """The origins of the page's transaction. They are known only when the page has been merged."""
+        return self.origins if self.deferrals and self.deferrals.has_any else {**self.origins, **self.result}
 
 
 class Verdict(NamedTuple):
@@ -73,6 +84,8 @@ class Verdict(NamedTuple):
     deletes: bool = False
     asks: int = 0
     """The place that has a write which the shard's positions will claim, and which the key may be missing."""
+    is_source_exact: bool = False
+    """This verdict drops one side's writes, and the source could keep both."""
 
 
 def judge(
@@ -195,7 +208,17 @@ def _compare(
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)])
     known = max((mark.overwritten for mark in (theirs if takes else ours).writes.values()), default=0)  # to the winner
     deletes = page.is_whole is not None and (replaced > known if takes else overwritten > max(replaced, known))
-    return Verdict(takes or deletes, kept, sends=True, deletes=deletes)
+    is_logged = theirs.gap is not None and covers(mine, joined(floor, theirs.gap.earlier))
+    modifies = all(one.overwritten < one.clock for one in unseen) and any(one.clock > replaced for one in unseen)
+    is_exact = is_logged and modifies and not (is_stale or page.forks) and _will_arrive(ours, seen, page.mine)
+    return Verdict(takes or deletes, kept, sends=True, deletes=deletes, is_source_exact=is_exact)
+
+
+def _will_arrive(ours: Marks, seen: Seen, mine: Seen) -> bool:
+    """Return whether the source is missing marked writes, and gets them all. No log or catch-up may ever bring a write
+    that the shard's positions do not claim."""
+    missing = {one: mark.number for one, mark in ours.writes.items() if mark.number > seen.get(one, 0)}
+    return bool(missing) and covers(mine, missing) and not any(map(is_base, missing.values()))
 
 
 def _overwrites(write: Write) -> bool:

@@ -64,6 +64,18 @@ class ValueMark(NamedTuple):
     clock: int
 
 
+class Gap(NamedTuple):
+    """A part of the log that has no write of the key. The table also indexes entries that the log still has, so without
+    the gap any mark could hide an earlier write that the log has dropped."""
+
+    earlier: Seen
+    """The numbers of the marks before the gap."""
+    next_seq: int
+    """No entry between those writes and this entry has changed the key."""
+    last_seq: int
+    """No entry behind this one has changed the key."""
+
+
 @dataclass(slots=True)
 class Marks:
     writes: dict[int, Mark] = field(default_factory=dict)
@@ -76,17 +88,32 @@ class Marks:
     supplier: int = 0
     """With a request: the place asked, if the value is missing a write that the positions claim. A shard skips
     a write that it cannot repeat, such as RENAME, and asks for its result."""
+    gap: Gap | None = field(default=None, compare=False)
+    """In the table, and in a page if the source's log has all entries behind the gap."""
 
     @property
     def packed(self) -> bytes:
-        return pack((self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0))
+        fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
+        return pack((*fields, self.gap) if self.gap else fields)
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
         if not packed:
             return Marks()
         writes, value, *others = unpack(packed)
+        others[3:] = [Gap(*gap) for gap in others[3:]]
         return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, value and ValueMark(*value), *others)
+
+    def note_entries(self, first: int, last: int, log_first: int) -> None:
+        """Call this before the marks of those entries are added. A gap begins when the log has no earlier write."""
+        if self.gap is None or self.gap.last_seq < log_first:
+            self.gap = Gap({origin: mark.number for origin, mark in self.writes.items()}, first, last)
+        else:
+            self.gap = self.gap._replace(last_seq=last)
+
+    def through(self, seq: int) -> Seen | None:
+        """Return the vector of the key's writes up to that entry, or None if the table cannot tell."""
+        return self.gap.earlier if self.gap and self.gap.next_seq > seq else None
 
     def add(self, origin: int, mark: Mark) -> None:
         self.writes[origin] = Mark(*map(max, mark, self.writes[origin])) if origin in self.writes else mark

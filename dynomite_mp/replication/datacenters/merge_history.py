@@ -177,6 +177,7 @@ class MergeHistory:
             count, writes = count + 1, writes + (len(window.keys[key].items) if key in window.keys else 0)
             if writes > LOADED_PER_TURN or window.size_bytes > most_bytes + most_bytes // KEY_SHARE:
                 break
+        self._env.note_many(writes)  # one key is never divided
         return count
 
     @property
@@ -225,6 +226,8 @@ class MergeHistory:
             base = self._bases[place]  # the table may also have entries that the window has
             copied = ((one, self._copy.origins.get(slot(Slot.COPIED, one), 0)) for one in marks.contains)
             base = joined(base, {one: min(most, marks.contains[one]) for one, most in copied})
+            if is_page and (earlier := marks.through(window.since)) is not None:
+                base = {one: min(last, earlier.get(one, 0)) for one, last in base.items()}
             listed = marks.writes.items()
             marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in listed}
             found[key] = marks

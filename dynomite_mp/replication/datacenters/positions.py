@@ -16,7 +16,7 @@ from typing import Final
 
 from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
 from dynomite_mp.replication.datacenters.deadlines import own_offset
-from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Mark, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
     BASE_LEAST,
     HAS_RANGES,
@@ -281,7 +281,13 @@ class Positions:
 
         A row has only the last of them, so any former origin may have written the key too. That matters to a datacenter
         that has merged the later write while it was missing the end of a former origin."""
-        marks = Marks.unpacked(packed)
+        marks = self._resolved(Marks.unpacked(packed))
+        if marks.gap:
+            earlier = self._resolved(Marks({one: Mark(number) for one, number in marks.gap.earlier.items()}))
+            marks.gap = marks.gap._replace(earlier={one: mark.number for one, mark in earlier.writes.items()})
+        return marks
+
+    def _resolved(self, marks: Marks) -> Marks:
         if self.start and (own := marks.writes.get(OWN)):
             origins, log = self._copy.origins, self._copy.log
             ends = ((one, origins.get(slot(Slot.END, one), 0)) for one in remote_origins(origins))
@@ -294,6 +300,15 @@ class Positions:
         sharing = self.sharing[place]
         marks.writes = {origin: mark for origin, mark in marks.writes.items() if place_of(origin) in sharing}
         return marks
+
+    def dropped(self) -> Seen:
+        """Return the vector of the writes that have left the log."""
+        return self.behind(self._copy.log.first - 1)
+
+    def can_repeat(self, key: bytes, seen: Seen) -> bool:
+        """Return whether the table shows that the log has all writes of the key that this vector is missing."""
+        earlier = self.marks_of([key]).get(key, Marks()).through(self._copy.log.first - 1)
+        return earlier is not None and covers(seen, earlier)
 
     def raised(self, results: Mapping[int, Seen]) -> dict[int, int]:
         """Return the origins after a catch-up. `results` has the vector that each source has supplied, by place."""

@@ -1,5 +1,6 @@
 """The receiver's state of one catch-up. See catch_up.py."""
 
+import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,11 +11,14 @@ from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
+
+log = logging.getLogger("dynomite_mp.io")
 
 PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
@@ -64,6 +68,8 @@ class Round:
     """The source waits for the result of a write that this shard may have lost."""
     search: tuple[int, int] | None = None
     """If the round only looks for such results: the origins of the shard and of the source."""
+    deferrals: Deferrals | None = None
+    ended: Shipper | None = None  # the last source that has sent all its pages
 
     def plan(self, *, is_full: bool) -> None:
         only_adds = self.mode is Mode.ADDS or (self.sources and self.sources[0].shipper.remote.place in self.adding)
@@ -99,6 +105,20 @@ class Round:
                 self.passes.popleft()
         return keys
 
+    def conclude(self, name: str, by_place: dict[int, Shipper]) -> None:
+        """Report its end. If it has deferred keys, move its source behind the others instead."""
+        assert self.ended is not None
+        if self.deferrals and self.deferrals.has_any:
+            by_place[self.ended.remote.place] = by_place.pop(self.ended.remote.place)
+        else:
+            log.info("shard %s: the catch-up from %s is complete", name, self.ended.remote.datacenter)
+
+    def deferrals_to(self, source: RemoteStatus, positions: Positions) -> Deferrals | None:
+        if self.mode is Mode.MERGES and not self.search:
+            self.deferrals = self.deferrals or Deferrals(positions)
+            self.deferrals.note_source(source)
+        return self.deferrals
+
     def split(self, fitting: Callable[[Iterable[bytes]], int]) -> None:
         """Keep only the keys of the next page that fit into one transaction. The others follow as a page of their own,
         as if the source had read two pages at the same entry."""
@@ -126,7 +146,7 @@ class Round:
         if not self.cursor:
             self.passes.popleft()
         if not self.passes:
-            self.sources.popleft()
+            self.ended = self.sources.popleft().shipper
             self.plan(is_full=True)
 
     def page_of_keys(self, source: Shipper, values: RemoteValues, *, is_last: bool) -> Page:

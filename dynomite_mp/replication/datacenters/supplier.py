@@ -89,6 +89,8 @@ class Supplier:
                 found[key].contains = joined(found[key].contains, vector)
         last = copy.log.number_of(copy.log.last)
         for key in keys:
+            if found[key].through(copy.log.first - 1) is None:
+                found[key].gap = None
             if supplier := copy.missing.supplier_of(key):
                 found[key].request, found[key].supplier = found[key].request or last, supplier
         unmarked, values = Marks(), by_first_key(writes).items()

@@ -372,7 +372,7 @@ class Batches:
             for writes, timestamp, reply, source in merged:
                 batch.add(self._executor.prepare_writes(writes), 0, 0, timestamp, reply, source)
             batch.journal.update(batch.arrivals.to_send)
-            batch.origins |= page.origins | ({0: 0} if batch.journal else {})
+            batch.origins |= page.stored | ({0: 0} if batch.journal else {})
             batch.is_sent = page.is_last
             yield from self._run(batch)
         return batch
