@@ -27,7 +27,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from dynomite_mp.datastore.interface import EXPIRY, FlushRules, Job
+from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, FlushRules, Job, TimedWrite
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -248,7 +248,7 @@ class Arrivals:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
-            taken = self._repeated(list(writes), verdict.repeats) if verdict.repeats else writes
+            taken = self._repeated(list(writes), self._folded(verdict.repeats)) if verdict.repeats else writes
             taken = [rules.deletion(key)] if rules and verdict.deletes else taken
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
@@ -348,7 +348,8 @@ class Arrivals:
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
-        return [(self._repeated(value, standing), timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+        repeated = self._repeated(value, [(item.clock, item.write) for item in standing])
+        return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _has_lost_entries(self, entry: Arrived) -> bool:
         """Return whether the sender is missing entries of its own. Its checkpoint may still have their writes."""
@@ -360,16 +361,23 @@ class Arrivals:
         is_waiting = self.sender_status is not None and self.sender_status.catching_up == CatchingUp.WAITS
         return bool(missing) and not (is_waiting and any(not one.clock for one in missing))
 
-    def _repeated(self, value: list[Write], items: Sequence[Item]) -> list[Write]:
+    def _folded(self, items: Sequence[Item]) -> list[TimedWrite]:
+        """Add up a long run of increments, because clients wait until all are repeated. A sum of fractions is rounded
+        differently, so the caller must send its result."""
+        run: list[TimedWrite] = [(item.clock, item.write) for item in items]
+        is_long = len(run) > MANY_COMMANDS and all(self._datastore.accumulates(item.write) for item in items)
+        return self._datastore.folded(run) if is_long else run
+
+    def _repeated(self, value: list[Write], missing: Sequence[TimedWrite]) -> list[Write]:
         """Return the writes of a whole value, followed by the writes that it is missing."""
         new = self._datastore.conflicts
-        if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(item.write for item in items))):
+        if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(write for _, write in missing))):
             conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
-            for item in items:
-                conflicts.note(item.clock, item.write, False)
+            for clock, write in missing:
+                conflicts.note(clock, write, False)
             if (merged := conflicts.merge(0, value[0], 0, self._merger.now_ms)) is not None:
                 return merged
-        again = (one for item in items for one in new().merge(0, item.write, 0, self._merger.now_ms) or ())
+        again = (one for _, write in missing for one in new().merge(0, write, 0, self._merger.now_ms) or ())
         return [*value, *((REPLAY, *write[1:]) for write in again)]
 
     def _standing(self, window: KeyWindow, items: Iterable[Item], value: Lifetime) -> list[Item]:

@@ -96,10 +96,8 @@ def outage_with_counters(history_bytes):
     return world, one, other, heal
 
 
-@pytest.mark.parametrize("history_bytes", [150_000, 1 << 20], ids=["on disk", "in memory"])
-def test_no_transaction_waits_for_the_histories_of_a_whole_page(monkeypatch, history_bytes):
-    monkeypatch.setattr("dynomite_mp.replication.datacenters.merge_history.LOADED_PER_TURN", 50)
-    world, one, other, heal = outage_with_counters(history_bytes)
+def count_copied_writes(monkeypatch):
+    """Return a list that gets the number of writes of each page."""
     take, repeated = Arrivals.take_copied, []
 
     def counted(arrivals, *arguments):
@@ -108,6 +106,14 @@ def test_no_transaction_waits_for_the_histories_of_a_whole_page(monkeypatch, his
         return merged
 
     monkeypatch.setattr(Arrivals, "take_copied", counted)
+    return repeated
+
+
+@pytest.mark.parametrize("history_bytes", [150_000, 1 << 20], ids=["on disk", "in memory"])
+def test_no_transaction_waits_for_the_histories_of_a_whole_page(monkeypatch, history_bytes):
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.merge_history.LOADED_PER_TURN", 50)
+    world, one, other, heal = outage_with_counters(history_bytes)
+    repeated = count_copied_writes(monkeypatch)
     heal()
     settled(world)
     assert sum(repeated) >= 400 and max(repeated) < 100
@@ -128,3 +134,13 @@ def test_a_counter_drops_the_history_again_that_a_page_has_needed():
     assert len(items) == 100
     window.load(b"n", 1 << 20, window.accumulation_of(items[-1].write))
     assert len(window.keys[b"n"].items) < 40
+
+
+def test_a_long_run_of_increments_is_repeated_as_their_sum(monkeypatch):
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.arrivals.MANY_COMMANDS", 10)
+    world, one, other, heal = outage_with_counters(1 << 20)
+    repeated = count_copied_writes(monkeypatch)
+    heal()
+    settled(world)
+    assert 2 * len(COUNTERS) <= sum(repeated) < 4 * len(COUNTERS)
+    assert {stored(machine, key) for machine in (one, other) for key in COUNTERS} == {b"21"}
