@@ -226,7 +226,7 @@ class Arrivals:
             both_wait = theirs.supplier in self._absent and key in self._missing.keys
             is_unordered = self._is_unordered(page, key, theirs)
             verdict = self._judge(page, key, theirs, window)
-            if verdict.is_source_exact and page.deferrals and page.deferrals.defers(key, theirs):
+            if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)

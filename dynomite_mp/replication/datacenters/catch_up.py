@@ -483,8 +483,8 @@ class CatchUp:
             self._searched |= {own.search} if own.search else set()
             page = page._replace(result=own.result(positions, self._copy.origins))
         origins |= own.bases(positions, is_first=is_first, is_last=is_last)
-        sent = None if page.has_history else own.sent
-        return page._replace(is_last=is_last, sent=sent, deferrals=own.deferrals_to(shipper.status, positions))
+        deferrals = own.deferrals_of(page, positions, self._shippers, self.orphaned)
+        return page._replace(is_last=is_last, sent=None if page.has_history else own.sent, deferrals=deferrals)
 
     def finish(self) -> None:
         """End the catch-up, once the log has its last page. An operator may have started another one meanwhile."""

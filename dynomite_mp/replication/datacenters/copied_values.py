@@ -6,8 +6,8 @@
     the key has no write that the value is missing       the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
       only modify it                                       top of it
-    only the source's log has its side's writes, and     it is skipped until the source has repeated those writes;
-      they only modify the key                             see deferrals.py
+    another shard may be able to repeat one side's       it is skipped until the source has both sides; see
+      writes                                               deferrals.py
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
     otherwise                                            the side with the latest write wins
 
@@ -84,8 +84,8 @@ class Verdict(NamedTuple):
     deletes: bool = False
     asks: int = 0
     """The place that has a write which the shard's positions will claim, and which the key may be missing."""
-    is_source_exact: bool = False
-    """This verdict drops one side's writes, and the source could keep both."""
+    may_wait: bool = False
+    """This verdict drops one side's writes, which another shard may be able to keep. See deferrals.py."""
 
 
 def judge(
@@ -208,17 +208,7 @@ def _compare(
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)])
     known = max((mark.overwritten for mark in (theirs if takes else ours).writes.values()), default=0)  # to the winner
     deletes = page.is_whole is not None and (replaced > known if takes else overwritten > max(replaced, known))
-    is_logged = theirs.gap is not None and covers(mine, joined(floor, theirs.gap.earlier))
-    modifies = all(one.overwritten < one.clock for one in unseen) and any(one.clock > replaced for one in unseen)
-    is_exact = is_logged and modifies and not (is_stale or page.forks) and _will_arrive(ours, seen, page.mine)
-    return Verdict(takes or deletes, kept, sends=True, deletes=deletes, is_source_exact=is_exact)
-
-
-def _will_arrive(ours: Marks, seen: Seen, mine: Seen) -> bool:
-    """Return whether the source is missing marked writes, and gets them all. No log or catch-up may ever bring a write
-    that the shard's positions do not claim."""
-    missing = {one: mark.number for one, mark in ours.writes.items() if mark.number > seen.get(one, 0)}
-    return bool(missing) and covers(mine, missing) and not any(map(is_base, missing.values()))
+    return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
 
 
 def _overwrites(write: Write) -> bool:

@@ -1,36 +1,86 @@
-"""Decides which of two shards merges a key first, when both are missing writes of it.
+"""Decides which shard merges a key first, when the receiver of a catch-up and its source are both missing writes of it.
 
-Only a shard whose log still has its writes of a key can repeat them on top of the other's value. If the other shard
-merged that key first, the later value would win, and one side's increments would be lost. So the other shard skips
-the key. Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the source's result.
+Only a shard whose log still has its side's writes of a key can repeat them on top of the other side's value. If another
+shard merged that key first, the later value would win, and one side's increments would be lost. So a receiver that
+cannot repeat its side's writes skips the key in these cases:
+
+    the source can repeat its side's writes
+    the receiver has not written the key, and the source will copy it from the datacenters that have
+    the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
+
+Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result.
 
 Invariants, so that every deferral ends:
-- the source gets the shard's writes by itself: the shard's positions claim them, and the source is not blocked;
-- the shard's log has dropped more writes of the key than the source's, so no shards wait for each other;
+- a shard waits only for a catch-up, and never for entries, which may in turn wait for its own catch-up;
+- a writer waits for another writer only if that one can repeat more of the key's writes;
 - after a deferral, the other sources come first, because one of them may wait for this shard.
 """
 
-from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
-from dynomite_mp.replication.datacenters.marks import Marks, covers
+from collections.abc import Callable, Iterable, Mapping
+
+from dynomite_mp.protocol.log.messages import CatchingUp, RemoteValues
+from dynomite_mp.replication.datacenters.marks import Mark, Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.origins import is_base, place_of
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.window import KeyWindow
 
 
 class Deferrals:
-    """Of one catch-up."""
+    """Of one catch-up. `orphaned`: see CatchUp."""
 
-    def __init__(self, positions: Positions) -> None:
-        self._positions = positions
-        self._is_source_blocked = self.has_any = False
+    def __init__(self, positions: Positions, shippers: Mapping[int, Shipper], orphaned: Callable[[Seen], Seen]) -> None:
+        self._positions, self._shippers, self._orphaned = positions, shippers, orphaned
+        self.has_any = False
+        self._mine: Seen = {}
+        self._floor: Seen = {}
+        self._from_receiver: set[int] = set()  # the origins whose writes the source will copy from this shard,
+        self._from_others: set[int] = set()  # or from third datacenters
+        self._to_come: set[int] = set()  # those of third datacenters from which this shard will copy
 
-    def note_source(self, source: RemoteStatus) -> None:
-        """Call this for each page."""
-        self._is_source_blocked = source.catching_up == CatchingUp.WAITS
+    def note_page(self, place: int, values: RemoteValues, mine: Seen) -> None:
+        """Call this before a page of that source is merged."""
+        positions, seen, self._mine, self._floor = self._positions, values.seen, mine, values.floor
+        statuses = {at: one.status for at, one in self._shippers.items() if one.status and one.status.supplies}
+        others = {one.origin: one.first or 0 for at, one in statuses.items() if at != place}
+        self._to_come = {one for one, first in others.items() if mine.get(one, 0) < first}
+        self._from_others = {one for one, first in others.items() if seen.get(one, 0) < first}
+        self._from_receiver = {one for one, last in self._orphaned(mine).items() if not is_base(last)}
+        if seen.get(positions.origin, 0) >= positions.first:
+            self._from_receiver.discard(positions.origin)
+        if any(one.catching_up == CatchingUp.WAITS for one in statuses.values()) or place not in statuses:
+            self._to_come = self._from_others = self._from_receiver = set()
 
-    def defers(self, key: bytes, theirs: Marks) -> bool:
-        """Return whether to skip a key whose verdict has `is_source_exact`."""
-        assert theirs.gap is not None
-        has_dropped_more = covers(self._positions.dropped(), theirs.gap.earlier)
-        if self._is_source_blocked or not has_dropped_more or self._positions.can_repeat(key, theirs.contains):
+    def defers(self, key: bytes, theirs: Marks, ours: Marks, window: KeyWindow) -> bool:
+        """Return whether to skip a key of which the later value would win. `theirs` and `ours`: after `judge`."""
+        seen, mine = theirs.contains, joined(self._mine, ours.contains)
+        marked, their_marks, our_marks = _unseen(ours, {}), theirs.unseen(mine), ours.unseen(seen)
+        missing, new = _unseen(ours, seen), _unseen(theirs, mine)
+        held = {one: last for one, last in missing.items() if one not in self._from_others}
+        if not (missing and new) or not (held.keys() <= self._from_receiver and covers(self._mine, held)):
             return False
-        self.has_any = True
-        return True
+        is_theirs_repeatable = _only_modify(their_marks, our_marks)
+        unlogged = {one for one in new if not theirs.gap or theirs.gap.earlier.get(one, 0) > mine.get(one, 0)}
+        if (unlogged and unlogged <= self._to_come) or not (held or self._has_written(marked, window)):
+            defers = is_theirs_repeatable or _only_modify(our_marks, their_marks)
+        elif is_theirs_repeatable and theirs.gap and covers(mine, joined(self._floor, theirs.gap.earlier)):
+            has_lost_more = covers(joined(self._positions.dropped(), marked), theirs.gap.earlier)
+            defers = has_lost_more and not self._positions.can_repeat(key, seen)
+        else:
+            defers = False
+        self.has_any |= defers
+        return defers
+
+    def _has_written(self, marked: Seen, window: KeyWindow) -> bool:
+        has_logged = len(window.unseen(self._positions.origin, {})) < len(window.unseen(0, {}))
+        return has_logged or self._positions.place in map(place_of, marked)
+
+
+def _unseen(marks: Marks, seen: Seen) -> Seen:
+    return {one: mark.number for one, mark in marks.writes.items() if mark.number > seen.get(one, 0)}
+
+
+def _only_modify(marks: list[Mark], others: Iterable[Mark]) -> bool:
+    """Return whether one side's writes can count on top of the other side's value."""
+    replaced = max((one.overwritten for one in others), default=0)
+    return all(one.overwritten < one.clock for one in marks) and any(one.clock > replaced for one in marks)

@@ -104,12 +104,20 @@ class Marks:
         others[3:] = [Gap(*gap) for gap in others[3:]]
         return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, value and ValueMark(*value), *others)
 
-    def note_entries(self, first: int, last: int, log_first: int) -> None:
-        """Call this before the marks of those entries are added. A gap begins when the log has no earlier write."""
+    def note_entry(self, seq: int, log_first: int) -> None:
+        """Call this before the marks of that entry are added. A gap begins when the log has no earlier write."""
         if self.gap is None or self.gap.last_seq < log_first:
-            self.gap = Gap({origin: mark.number for origin, mark in self.writes.items()}, first, last)
+            self.gap = Gap({origin: mark.number for origin, mark in self.writes.items()}, seq, seq)
         else:
-            self.gap = self.gap._replace(last_seq=last)
+            self.gap = Gap(self.gap.earlier, self.gap.next_seq, seq)
+
+    def note_copied(self, copied: "Marks") -> None:
+        """Add the marks of a copied value. The log does not have its writes, so they count as before the gap."""
+        self.join(copied)
+        self.request = 0
+        if self.gap:
+            numbers = {origin: mark.number for origin, mark in copied.writes.items()}
+            self.gap = self.gap._replace(earlier=joined(self.gap.earlier, numbers))
 
     def through(self, seq: int) -> Seen | None:
         """Return the vector of the key's writes up to that entry, or None if the table cannot tell."""
@@ -174,8 +182,7 @@ def note_marks(
         if fields[VALUE_KEY:]:
             if fields[VALUE_MARKS]:
                 changed.add(fields[VALUE_KEY])
-                marks[fields[VALUE_KEY]].join(Marks.unpacked(fields[VALUE_MARKS]))
-                marks[fields[VALUE_KEY]].request = 0
+                marks[fields[VALUE_KEY]].note_copied(Marks.unpacked(fields[VALUE_MARKS]))
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number = OWN, own_number

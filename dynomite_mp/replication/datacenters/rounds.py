@@ -113,10 +113,12 @@ class Round:
         else:
             log.info("shard %s: the catch-up from %s is complete", name, self.ended.remote.datacenter)
 
-    def deferrals_to(self, source: RemoteStatus, positions: Positions) -> Deferrals | None:
+    def deferrals_of(
+        self, page: Page, positions: Positions, shippers: Mapping[int, Shipper], orphaned: Callable[[Seen], Seen]
+    ) -> Deferrals | None:
         if self.mode is Mode.MERGES and not self.search:
-            self.deferrals = self.deferrals or Deferrals(positions)
-            self.deferrals.note_source(source)
+            self.deferrals = self.deferrals or Deferrals(positions, shippers, orphaned)
+            self.deferrals.note_page(page.place, page.values, page.mine)
         return self.deferrals
 
     def split(self, fitting: Callable[[Iterable[bytes]], int]) -> None:

@@ -335,9 +335,9 @@ class EntryLog:
         keys = marked_keys(page).union(rows)
         stored = self.changes.get(keys)
         marks = {key: Marks.unpacked(stored[key].marks if key in stored else b"") for key in keys}
-        for own in marks.values():
-            own.note_entries(page[0].seq, page[-1].seq, self.first)
         for entry in page:
+            for key in marked_keys((entry,)):
+                marks[key].note_entry(entry.seq, self.first)
             for key in note_marks(entry, self.number_of(entry.seq), marks, self.changes.replaces).difference(rows):
                 rows[key] = stored.get(key, Change(0, 0))
         rows = {key: row._replace(marks=marks[key].packed) for key, row in rows.items()}

@@ -1,5 +1,7 @@
 """Keys that two datacenters have written, when both logs have overflowed. In the simulator."""
 
+from itertools import permutations
+
 import pytest
 
 from dynomite_mp.replication.log.ports import Limits
@@ -53,3 +55,20 @@ def test_the_later_value_wins_if_neither_log_has_the_writes():
     heal()
     settled(world)
     assert stored(one, "n") == stored(other, "n") == b"1"
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_datacenter_that_has_copied_one_side_leaves_the_conflict_to_the_writers(seed):
+    world, *machines = datacenters(3, limits=LOG, seed=seed)
+    heals = list(map(isolate, machines))
+    pairs = [(early, late, f"{early.datacenter}-{late.datacenter}") for early, late in permutations(machines, 2)]
+    for early, _, key in pairs:
+        write(early, f"INCRBY {key} 10")
+    for machine in machines:
+        overflow(machine)
+    for _, late, key in pairs:
+        write(late, f"INCR {key}")
+    for heal in heals:
+        heal()
+    settled(world)
+    assert {stored(machine, key) for machine in machines for _, _, key in pairs} == {b"11"}
