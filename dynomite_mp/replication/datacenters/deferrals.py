@@ -5,7 +5,7 @@ shard merged that key first, the later value would win, and one side's increment
 cannot repeat its side's writes skips the key in these cases:
 
     the source can repeat its side's writes
-    the receiver has not written the key, and the source will copy it from the datacenters that have
+    the receiver has no new write of the key, and the source will copy it from the datacenters that have one
     the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
 
 Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result.
@@ -34,6 +34,7 @@ class Deferrals:
         self.has_any = False
         self._mine: Seen = {}
         self._floor: Seen = {}
+        self._spread: Seen = {}  # what all reachable datacenters have
         self._from_receiver: set[int] = set()  # the origins whose writes the source will copy from this shard,
         self._from_others: set[int] = set()  # or from third datacenters
         self._to_come: set[int] = set()  # those of third datacenters from which this shard will copy
@@ -43,6 +44,8 @@ class Deferrals:
         positions, seen, self._mine, self._floor = self._positions, values.seen, mine, values.floor
         statuses = {at: one.status for at, one in self._shippers.items() if one.status and one.status.supplies}
         others = {one.origin: one.first or 0 for at, one in statuses.items() if at != place}
+        vectors = [positions.shared(at, one.origins, at) for at, one in statuses.items()]
+        self._spread = {one: min((own.get(one, 0) for own in vectors), default=0) for one in mine}
         self._to_come = {one for one, first in others.items() if mine.get(one, 0) < first}
         self._from_others = {one for one, first in others.items() if seen.get(one, 0) < first}
         self._from_receiver = {one for one, last in self._orphaned(mine).items() if not is_base(last)}
@@ -61,7 +64,7 @@ class Deferrals:
             return False
         is_theirs_repeatable = _only_modify(their_marks, our_marks)
         unlogged = {one for one in new if not theirs.gap or theirs.gap.earlier.get(one, 0) > mine.get(one, 0)}
-        if (unlogged and unlogged <= self._to_come) or not (held or self._has_written(marked, window)):
+        if (unlogged and unlogged <= self._to_come) or not (held or self._has_written(ours, window)):
             defers = is_theirs_repeatable or _only_modify(our_marks, their_marks)
         elif is_theirs_repeatable and theirs.gap and covers(mine, joined(self._floor, theirs.gap.earlier)):
             has_lost_more = covers(joined(self._positions.dropped(), marked), theirs.gap.earlier)
@@ -71,9 +74,10 @@ class Deferrals:
         self.has_any |= defers
         return defers
 
-    def _has_written(self, marked: Seen, window: KeyWindow) -> bool:
-        has_logged = len(window.unseen(self._positions.origin, {})) < len(window.unseen(0, {}))
-        return has_logged or self._positions.place in map(place_of, marked)
+    def _has_written(self, ours: Marks, window: KeyWindow) -> bool:
+        """Return whether the key has a write of this shard for which another datacenter may wait."""
+        has_logged = len(window.unseen(self._positions.origin, self._spread)) < len(window.unseen(0, self._spread))
+        return has_logged or self._positions.place in map(place_of, _unseen(ours, self._spread))
 
 
 def _unseen(marks: Marks, seen: Seen) -> Seen:

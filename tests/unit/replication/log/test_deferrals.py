@@ -57,11 +57,15 @@ def test_the_later_value_wins_if_neither_log_has_the_writes():
     assert stored(one, "n") == stored(other, "n") == b"1"
 
 
+@pytest.mark.parametrize("has_created", [False, True], ids=["new keys", "it has created the keys"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_datacenter_that_has_copied_one_side_leaves_the_conflict_to_the_writers(seed):
+def test_a_datacenter_that_has_copied_one_side_leaves_the_conflict_to_the_writers(seed, has_created):
     world, *machines = datacenters(3, limits=LOG, seed=seed)
-    heals = list(map(isolate, machines))
     pairs = [(early, late, f"{early.datacenter}-{late.datacenter}") for early, late in permutations(machines, 2)]
+    for early, late, key in pairs if has_created else ():
+        write(next(one for one in machines if one not in (early, late)), f"SET {key} 0")
+    settled(world)
+    heals = list(map(isolate, machines))
     for early, _, key in pairs:
         write(early, f"INCRBY {key} 10")
     for machine in machines:
