@@ -103,6 +103,7 @@ class Arrivals:
         self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides are missing a skipped write
         self._sender: Arrived | None = None
         self.sender_status: RemoteStatus | None = None
+        self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
 
     @property
@@ -273,8 +274,11 @@ class Arrivals:
         own = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
         if not own:
             return judge(page, theirs, ours, window, self._own, self._absent, asked)
+        misses_write = not asked and rollbacks.misses_write(page.forks, theirs, page.indexed.get(key, Marks()))
         ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
         verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent, asked)
+        if misses_write and page.mode is Mode.MERGES and not theirs.unseen(joined(page.mine | own, ours.contains)):
+            return Verdict(sends=verdict.takes or verdict.sends, asks=verdict.asks)
         # The value may be missing a write that its vector claims, and a third datacenter may have that write.
         return verdict._replace(sends=True) if verdict.takes and UNLIMITED in own.values() else verdict
 
@@ -322,15 +326,16 @@ class Arrivals:
         is_needed = needed_at == place_of(self._own) or (needed_at == EVERYWHERE and not self._has_lost_entries(entry))
         window = self._window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
-        if marks := self._marks.get(key):
-            known = joined(seen, {entry.origin: entry.number})
-            if self._may_get(marks.unseen(known)):  # they cannot be repeated on top of it, so a later value needs them
-                request = entry.place, is_needed and key in self._missing.keys, WHOLE
-                # Each answer goes to all datacenters, so a request for each value would double their number.
-                if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
-                    self._want(entry, key, *request)
-            if marks.unseen(known) or marks.unseen_value(known) > entry.clock:
-                return []
+        marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
+        unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
+        if self._may_get(unnamed):  # they cannot be repeated on top of it, so a later value needs them
+            request = entry.place, is_needed and key in self._missing.keys, WHOLE
+            # Each answer goes to all datacenters, so a request for each value would double their number.
+            if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
+                self._want(entry, key, *request)
+        if unnamed or (marks and marks.unseen_value(known) > entry.clock):
+            return []
+        if marks:
             marks.contains = seen
         unseen = window.unseen(entry.origin, seen)
         if _has_later(entry, window) or (unseen and not is_needed):

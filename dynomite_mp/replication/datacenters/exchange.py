@@ -174,9 +174,8 @@ class Peering:
 
     def status(self) -> RemoteStatus:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET} | self._arrived
-        sent = self._copy.log.number_of(self.last_sent)
         reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
-        states = self._positions.first, self.catch_up.state
+        sent, states = self._copy.log.number_of(self.last_sent), (self._positions.first, self.catch_up.state)
         return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind, *states)
 
     @property
@@ -341,9 +340,8 @@ class Peering:
             for own in marks.values():
                 own.writes = {one: mark for one, mark in own.writes.items() if mark.number > given_up.get(one, 0)}
         if page.has_history and (forks := self.catch_up.forks):
-            while not self._copy.log.index(self._copy.log.last):
-                yield from self._copy.datastore.pause()
-            page = page._replace(forks=forks, indexed=self._positions.marks_of([key for key, _, _ in values.rows]))
+            indexed = yield from rollbacks.all_marks(self._copy, self._positions, [key for key, _, _ in values.rows])
+            page = page._replace(forks=forks, indexed=indexed)
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
@@ -447,7 +445,9 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
-        arrivals.sender_status = self._by_place[place].status
+        arrivals.sender_status = (sender := self._by_place[place]).status
+        if (forks := self.catch_up.forks) and not self.catch_up.has_supplied(sender):
+            arrivals.doubted |= yield from rollbacks.doubted_keys(self._copy, self._positions, forks, writes)
         if page is None:
             return (yield from arrivals.merge(entry, runs, marks)) + arrivals.delete_unordered(entry, writes)
         is_last, values = page
@@ -495,6 +495,6 @@ class Peering:
             seqs.append(self._positions.last_seen(place, seen) if seen and is_known else 0)
             reachable += [] if self.catch_up.is_absent(place) else seqs[-1:]
         are_true = not self.catch_up.forks or all(map(self.catch_up.has_supplied, self.shippers))  # their vectors
-        are_done = self.is_settled  # a catch-up needs the table of changed keys, which a trim would delete
-        self.keep_from = min(seqs) + 1 if are_true and are_done and min(seqs) >= self._copy.log.first else 0
+        may_trim = are_true and self.is_settled  # a catch-up needs the table of changed keys, which a trim would delete
+        self.keep_from = min(seqs) + 1 if may_trim and min(seqs) >= self._copy.log.first else 0
         self.history.forget(min(reachable, default=min(seqs)))

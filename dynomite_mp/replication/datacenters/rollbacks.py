@@ -7,13 +7,27 @@ all lost ones.
 The shard takes a new origin and stores the fork. Every shard that hears of it asks the others to look at its changed
 keys. Their catch-ups fetch all keys that the origin has written behind the fork, and compare those writes by clock.
 
+Until a shard has done that, its whole values may claim writes that they are missing. So a key with a write behind the
+fork is replaced only by a value that brings a new write, or whose sender has looked at this shard's changed keys.
+
 After an unclean election, the shard expects a rollback, and takes its new origin before it sends anything.
 """
 
 from collections.abc import Iterable, Mapping
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import EXPECT, KEYS, KIND, SEQ, SEQ_BITS, SOURCE, WANTED, WRITES
+from dynomite_mp.protocol.log.entries import (
+    EXPECT,
+    KEYS,
+    KIND,
+    SENT_VALUE,
+    SEQ,
+    SEQ_BITS,
+    SOURCE,
+    WANTED,
+    WRITES,
+    Write,
+)
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
@@ -43,15 +57,40 @@ def positions_of_key(forks: Mapping[int, int], theirs: Marks, ours: Marks) -> Se
     """Return the positions that replace the shard's for one key. The side with an origin's later write is ahead."""
     found = {}
     for origin, fork in forks.items():
-        if ahead_us := _last_clock(theirs, origin, fork) - _last_clock(ours, origin, fork):
-            found[origin] = fork if ahead_us > 0 else UNLIMITED
+        their_clocks, our_clocks = _last_clocks(theirs, origin, fork), _last_clocks(ours, origin, fork)
+        if their_clocks != our_clocks:
+            found[origin] = fork if their_clocks > our_clocks else UNLIMITED
     return found
 
 
-def _last_clock(marks: Marks, origin: int, fork: int) -> int:
-    write = marks.writes.get(origin)
+def misses_write(forks: Mapping[int, int], theirs: Marks, ours: Marks) -> bool:
+    """Return whether our side has a later write behind a fork than theirs."""
+    return any(_write_clock(ours, *fork) > _write_clock(theirs, *fork) for fork in forks.items())
+
+
+def _last_clocks(marks: Marks, origin: int, fork: int) -> tuple[int, int]:
+    """The write comes first, because the new history may have sent a whole value without a lost write."""
     value = marks.unseen_value({origin: fork}) if marks.value and marks.value.origin == origin else 0
-    return max(value, write.clock if write and write.number > fork else 0)
+    return _write_clock(marks, origin, fork), value
+
+
+def _write_clock(marks: Marks, origin: int, fork: int) -> int:
+    write = marks.writes.get(origin)
+    return write.clock if write and write.number > fork else 0
+
+
+def all_marks(copy: LocalCopy, positions: Positions, keys: Iterable[bytes]) -> Job[dict[bytes, Marks]]:
+    """Return the marks of all writes of these keys. The merge history has dropped those that every vector claims."""
+    while not copy.log.index(copy.log.last):
+        yield from copy.datastore.pause()
+    return positions.marks_of(keys)
+
+
+def doubted_keys(copy: LocalCopy, positions: Positions, forks: Seen, writes: Iterable[Write]) -> Job[set[bytes]]:
+    """Return the keys of an entry's whole values that have a write behind a fork here."""
+    keys = [write[KEYS][0] for write in writes if write[KIND] == SENT_VALUE]
+    marks = (yield from all_marks(copy, positions, keys)) if keys else {}
+    return {key for key, ours in marks.items() if misses_write(forks, Marks(), ours)}
 
 
 def renew_origin(copy: LocalCopy, positions: Positions, *, has_replicas: bool) -> Job[None]:

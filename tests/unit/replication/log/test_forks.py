@@ -1,0 +1,75 @@
+"""A rolled-back datacenter sends whole values before it has its lost writes back. In the simulator."""
+
+from unittest import mock
+
+import pytest
+
+from dynomite_mp.replication.datacenters import catch_up
+from tests.kit.operations import Transaction
+from tests.sim.log.datacenters import datacenters, settled
+from tests.sim.log.runs import send
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import isolate, write
+
+
+def rename_to(machine, key, value):
+    """Each other datacenter asks for the result."""
+    commands = (b"SET", b"{%b}new" % key, value), (b"RENAME", b"{%b}new" % key, key)
+    send(machine, Transaction(commands), "DC_QUORUM", lambda *_: None)
+
+
+
+def copy_of(machine):
+    return machine.store.snapshot(), machine.files()
+
+
+def heal_slowly(world, heal, *, is_late):
+    """`is_late`: the entries arrive long before any shard looks at another one's changed keys."""
+    with mock.patch.object(catch_up, "has_notice", (lambda *_: False) if is_late else catch_up.has_notice):
+        heal()
+        world.run(2)
+    world.run(2)
+    settled(world)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_answer_to_a_request_from_the_lost_history_deletes_no_key(is_late):
+    world, one, other, holder = datacenters(3)
+    settled(world)
+    isolate(other)
+    copy = copy_of(one)
+    rename_to(one, b"key", b"lost")
+    assert world.run(1, lambda: stored(holder, "key"))
+    world.cut.clear()
+    one.kill()
+    heal = isolate(holder)
+    one.store.keys, one.disks = copy
+    one.start()
+    world.run(2.3)
+    write(one, *(f"SET new{number} v" for number in range(15)))
+    world.run(1)
+    heal_slowly(world, heal, is_late=is_late)
+    assert [stored(machine, "key") for machine in (one, other, holder)] == [b"lost"] * 3
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_whole_value_of_the_new_history_undoes_no_lost_write(is_late):
+    world, one, other, holder = datacenters(3)
+    settled(world)
+    isolate(other)
+    rename_to(one, b"key", b"old")
+    world.run(1)
+    copy = copy_of(one)
+    write(one, "SET key lost")
+    world.run(1)
+    one.kill()
+    world.cut.clear()
+    heal = isolate(holder)
+    one.store.keys, one.disks = copy
+    one.start()
+    world.run(2.3)
+    write(one, *(f"SET new{number} v" for number in range(15)))
+    world.run(1)
+    assert stored(other, "key") == b"old"
+    heal_slowly(world, heal, is_late=is_late)
+    assert [stored(machine, "key") for machine in (one, other, holder)] == [b"lost"] * 3
