@@ -55,3 +55,12 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
 
 def test_a_value_that_a_fill_has_sent_and_then_replaced_is_sent_again():
     assert not problems_of(213)
+
+
+def test_a_key_whose_history_is_too_long_to_load_has_no_conflict_with_a_copied_value():
+    """The restored shard has only merged the key's writes, and the source no longer knows which keys have changed."""
+    assert not problems_of(182, ("rolled_back", "rolled_back", "term", "kill", "datacenter"), 3, OverlappingOutage)
+
+
+def test_a_write_survives_if_two_datacenters_are_rolled_back_while_the_third_is_stopped():
+    assert not problems_of(985)

@@ -237,7 +237,11 @@ class MergeHistory:
                 marks.contains = joined(marks.contains, own.contains)
             if key in window.omitted:
                 seq, clock = window.omitted[key]
-                marks.add_unknown(positions.shared(place, positions.behind(seq)), clock)
+                behind = positions.shared(place, positions.behind(seq))
+                if is_page:  # a mark of an origin that has not written the key would make the older value win
+                    marks.join(window.omitted_marks(key, behind))
+                else:
+                    marks.add_unknown(behind, clock)
             positions.restrict(place, marks).add_unknown(floor)
             for owns, vector in ranges:
                 marks.contains = joined(marks.contains, vector) if owns(key) else marks.contains

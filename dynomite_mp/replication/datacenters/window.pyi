@@ -1,3 +1,4 @@
+from collections.abc import Iterable
 from typing import final
 
 from dynomite_mp.protocol.log.entries import Entry, Write
@@ -69,6 +70,8 @@ class Window:
 
         `accumulation` is that of all arriving writes of the key. None: a copied value arrives. It needs all writes, but
         a later `load` may drop them again."""
+    def omitted_marks(self, key: bytes, origins: Iterable[int]) -> Marks:
+        """Return the last write of each of these origins that `load` has left out."""
     def evict(self, most_bytes: int) -> None: ...
     def forget(self, most: int) -> bool:
         """Drop the writes up to `since` from memory. Return whether it has stopped at `most` writes."""

@@ -16,7 +16,7 @@ from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
 from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
-    VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, Marks,
+    VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, Mark, Marks,
 )
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.ports import NoteKind
@@ -263,7 +263,7 @@ cdef class Window:
                 kind = NoteKind.VALUE_REQUEST
             elif write[KIND] == OVERWRITE:
                 kind = NoteKind.OVERWRITE
-            self.unwritten.append((key, kind, note[NOTE_SEQ], note[NOTE_CLOCK], pack(note)))
+            self.unwritten.append((key, kind, note[NOTE_SEQ], note[NOTE_CLOCK], note[NOTE_ORIGIN], pack(note)))
         if self.scratch is None or key in self.loaded:
             self.apply(key, note)
         return 0
@@ -339,6 +339,12 @@ cdef class Window:
         if omitted is not None:
             self.omitted[key] = omitted
         return len(notes) + 1
+
+    def omitted_marks(self, bytes key, origins):
+        seq, _ = self.omitted[key]
+        packed = [self.scratch.last_write(key, origin, self.since, seq) for origin in origins]
+        notes = [unpack(one) for one in packed if one is not None]
+        return Marks({note[NOTE_ORIGIN]: Mark(note[NOTE_NUMBER], note[NOTE_CLOCK]) for note in notes})
 
     def evict(self, Py_ssize_t most_bytes):
         cdef KeyWindow window

@@ -174,7 +174,7 @@ class Merge(DroppedWrites):
                     if (history := self._loaded.get(key)) and history.loaded_until is None:
                         self._add_note(history, note)
                     self._note_accumulated(key, "" if expires else self._copy.datastore.accumulates(write))
-                    yield key, NoteKind.WRITE, entry.seq, timestamp, pack(note)
+                    yield key, NoteKind.WRITE, entry.seq, timestamp, 0, pack(note)
 
     def _as_creation(self, write: Write) -> Write:
         """Tell the merge rules that a write has found no key, so that no earlier deadline applies to it."""

@@ -145,8 +145,8 @@ class NoteKind(IntEnum):
     VALUE_REQUEST = 4
 
 
-Note = tuple[bytes, NoteKind, int, int, bytes]
-"""Key, kind, the entry's sequence number, clock, and content."""
+Note = tuple[bytes, NoteKind, int, int, int, bytes]
+"""Key, kind, the entry's sequence number, clock, origin (0 unless `last_write` must find it), and content."""
 
 
 class Scratch(Protocol):
@@ -157,6 +157,9 @@ class Scratch(Protocol):
     def get(self, key: bytes, since: int, most_bytes: int) -> tuple[list[bytes], tuple[int, int] | None]:
         """Return the key's notes behind that entry, in order. Of the kind WRITE, only the last `most_bytes` count.
         If there are more, also return the sequence number and the clock of the last one that is left out."""
+
+    def last_write(self, key: bytes, origin: int, since: int, until: int) -> bytes | None:
+        """Return that origin's last note of the kind WRITE in the entries behind `since` and up to `until`."""
 
     def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
         """Return the key's first notes of the kind WRITE behind that number, with their numbers. Those begin at 0."""

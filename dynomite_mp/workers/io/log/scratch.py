@@ -20,10 +20,15 @@ PRAGMA secure_delete = OFF;
 PRAGMA journal_mode = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -8192;
-CREATE TABLE notes (key BLOB, kind INTEGER, number INTEGER, seq INTEGER, clock INTEGER, sum INTEGER, note BLOB);
+CREATE TABLE notes (key BLOB, kind INT, number INT, seq INT, clock INT, origin INT, sum INT, note BLOB);
 CREATE INDEX by_key ON notes (key, kind, number);
+CREATE INDEX by_origin ON notes (key, origin, seq) WHERE kind = 0 AND origin > 0;
 """
 LATEST: Final = "SELECT number, kind, seq, clock, sum, note FROM notes WHERE key = ? ORDER BY kind DESC, number DESC"
+LAST_WRITE: Final = """
+SELECT sum, note FROM notes INDEXED BY by_origin
+WHERE kind = 0 AND origin > 0 AND key = ? AND origin = ? AND seq > ? AND seq <= ? ORDER BY seq DESC, rowid DESC LIMIT 1
+"""
 PAGE: Final = "SELECT number, sum, note FROM notes WHERE key = ? AND kind = 0 AND number > ? ORDER BY number LIMIT ?"
 OVERWRITTEN: Final = "DELETE FROM notes WHERE key = ? AND kind < 2 AND number < ? AND clock <= ?"
 REPLACED: Final = "DELETE FROM notes WHERE key = ? AND kind = ? AND number < ?"
@@ -53,8 +58,8 @@ class ScratchFile:
         self._count += len(notes)
         connection = self._connection
         with _as_os_error():
-            connection.executemany("INSERT INTO notes VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
-            lasts = {(key, int(kind)): (at, clock) for at, (key, kind, _, clock, _) in numbered if kind}.items()
+            connection.executemany("INSERT INTO notes VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+            lasts = {(key, int(kind)): (at, clock) for at, (key, kind, _, clock, _, _) in numbered if kind}.items()
             overwrite = NoteKind.OVERWRITE
             connection.executemany(OVERWRITTEN, ((key, *last) for (key, kind), last in lasts if kind == overwrite))
             connection.executemany(REPLACED, ((key, kind, at) for (key, kind), (at, _) in lasts if kind != overwrite))
@@ -69,6 +74,11 @@ class ScratchFile:
                 if seq > since:
                     rows.append((number, _checked(note, checksum)))
         return [note for _, note in sorted(rows)], omitted
+
+    def last_write(self, key: bytes, origin: int, since: int, until: int) -> bytes | None:
+        with _as_os_error():
+            rows = self._connection.execute(LAST_WRITE, (key, origin, since, until))
+            return next((_checked(note, checksum) for checksum, note in rows), None)
 
     def page(self, key: bytes, after: int, count: int) -> list[tuple[int, bytes]]:
         with _as_os_error():
