@@ -157,7 +157,7 @@ class CatchUp:
         if self._round and not all(one in sources and one.target == own for one, own in self._round.sources):
             self._round = None
         told = (one.status.origins for one in self._shippers.values() if one.status)
-        self.forks = rollbacks.forks_in((self._copy.origins, *told))
+        self.forks = rollbacks.forks_in((self._copy.origins, *told), self.forks)
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
         if (spread := self.floors.spread()) and all(map(self.has_supplied, self._shippers.values())):
             self._left |= spread

@@ -34,7 +34,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
-from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, NOTICE, CatchUp
+from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.homes import Homes
@@ -138,18 +138,12 @@ class Peering:
             is_due = (has_named_entry and not has_sent_last) or self._entry_clock.needs_entry
             return {} if is_due or self.repeated_requests() else None
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
-        origins, self._fork, self._begins_with = self._renewed(self._fork), None, self._copy.log.last + 1
+        is_exposed = len(self.shippers) > 1 and self._exposed > self._fork
+        origins = rollbacks.renewed(self._copy, self._positions, self._fork, is_exposed=is_exposed)
+        self._fork, self._begins_with = None, self._copy.log.last + 1
         self.history.reset()
         self.catch_up.restart()
         return origins
-
-    def _renewed(self, fork: int) -> dict[int, int]:
-        """Renew the origin. Entries past the fork keep theirs if a new one could make a receiver merge them twice."""
-        entries, positions = self._copy.log, self._positions
-        if len(self.shippers) == 1 or self._exposed <= fork:
-            return positions.renewed(fork)
-        forks = rollbacks.stored({positions.origin: entries.number_of(fork)})
-        return {**positions.renewed(entries.last), **forks, NOTICE: entries.number_of(entries.last + 1)}
 
     def now_us(self) -> int:
         return self._entry_clock.read(self._clock)
@@ -213,12 +207,15 @@ class Peering:
     def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
         """Notice a rollback of which the shard's replicas know nothing."""
         entries = self._copy.log
-        is_ahead = self._positions.last_held(status.origins) > entries.number_of(entries.last)
+        is_ahead = self._positions.last_held(status.origins, self._positions.origin) > entries.number_of(entries.last)
         fork = self._positions.fork_before(status.origins) if is_new or is_ahead else None
         if fork is None and is_new and self._may_reuse_origin and self._positions.has_lost_origin(status.origins):
             fork = self._inherited
         if fork is not None:
             self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
+        if is_new and (former := self._positions.former_forks(status.origins)):
+            forks = self.catch_up.forks
+            forks |= {origin: min(fork, forks.get(origin, fork)) for origin, fork in former.items()}
 
     @property
     def _may_reuse_origin(self) -> bool:

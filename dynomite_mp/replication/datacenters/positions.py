@@ -32,6 +32,7 @@ from dynomite_mp.replication.datacenters.origins import (
     seq_of,
     slot,
 )
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -106,12 +107,26 @@ class Positions:
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
         """Return the last shared entry, if another datacenter has writes of entries that this log is missing."""
-        origin = self.origin
+        return self._fork_in(self.origin, theirs, UNLIMITED)
+
+    def former_forks(self, theirs: Mapping[int, int]) -> Seen:
+        """Like `fork_before`, as a number for each former origin. A shard may take a new origin, as after a power
+        failure, before it has noticed an earlier rollback."""
+        origins, log = self._copy.origins, self._copy.log
+        ends = ((one, origins.get(slot(Slot.END, one), 0)) for one in remote_origins(origins))
+        forks = {one: self._fork_in(one, theirs, end) for one, end in ends if 0 < end <= log.last}
+        return {one: log.number_of(fork) for one, fork in forks.items() if fork is not None}
+
+    def _fork_in(self, origin: int, theirs: Mapping[int, int], end: int) -> int | None:
         merged = theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0)
         paged, clock = theirs.get(slot(Slot.PAGE, origin, 1), 0), theirs.get(slot(Slot.PAGE, origin), 0)
         is_later = paged and self._clock_at(seq_of(self._copy.log, paged)) > clock  # no entry is later than its page
-        held = self.last_held(theirs), 0  # a third datacenter's page gives no clock
-        forks = (self._fork_before(*one) for one in (merged, (paged, clock if is_later else 0), held))
+        held = self.last_held(theirs, origin), 0  # a third datacenter's page gives no clock
+        named = [merged, (paged, clock if is_later else 0), held]
+        if end < UNLIMITED:  # the shard claims no entry behind the end, so those count only if they are earlier than it
+            last, last_clock = self._copy.log.number_of(end), self._clock_at(end)
+            named = [(min(number, last), at) for number, at in named if number <= last or 0 < at < last_clock]
+        forks = (self._fork_before(*one) for one in named)
         return next((fork for fork in forks if fork is not None), None)
 
     def has_lost_origin(self, theirs: Mapping[int, int]) -> bool:
@@ -119,9 +134,9 @@ class Positions:
         own = {one for one, last in remote_origins(theirs).items() if last and place_of(one) == self.place}
         return bool(own - {self.origin, *self._copy.origins})
 
-    def last_held(self, theirs: Mapping[int, int]) -> int:
-        """Return the last number of this origin whose writes a shard may have, also from an unfinished catch-up."""
-        origin = self.origin
+    @staticmethod
+    def last_held(theirs: Mapping[int, int], origin: int) -> int:
+        """Return the last number of that origin whose writes a shard may have, also from an unfinished catch-up."""
         return max(theirs.get(origin, 0), theirs.get(slot(Slot.COPIED, origin), 0))
 
     def _fork_before(self, number: int, clock: int) -> int | None:

@@ -43,9 +43,9 @@ def stored(forks: Seen) -> dict[int, int]:
     return found and {**found, slot(Slot.FORK): 1}
 
 
-def forks_in(all_origins: Iterable[Mapping[int, int]]) -> Seen:
-    """Return, by origin, the last number that both histories share."""
-    found: Seen = {}
+def forks_in(all_origins: Iterable[Mapping[int, int]], known: Seen) -> Seen:
+    """Return, by origin, the last number that both histories share. `known` are forks that may not be stored yet."""
+    found = dict(known)
     for origins in (one for one in all_origins if slot(Slot.FORK) in one):
         for origin in remote_origins(origins):
             if left := origins.get(slot(Slot.FORK, origin)):
@@ -91,6 +91,16 @@ def doubted_keys(copy: LocalCopy, positions: Positions, forks: Seen, writes: Ite
     keys = [write[KEYS][0] for write in writes if write[KIND] == SENT_VALUE]
     marks = (yield from all_marks(copy, positions, keys)) if keys else {}
     return {key for key, ours in marks.items() if misses_write(forks, Marks(), ours)}
+
+
+def renewed(copy: LocalCopy, positions: Positions, fork: int, *, is_exposed: bool) -> dict[int, int]:
+    """Return the origins after a rollback. `is_exposed`: another datacenter may have entries behind the fork. Those
+    keep their origin, because it would otherwise merge them twice."""
+    if not is_exposed:
+        return positions.renewed(fork)
+    entries = copy.log
+    forks = stored({positions.origin: entries.number_of(fork)})
+    return {**positions.renewed(entries.last), **forks, slot(Slot.NOTICE): entries.number_of(entries.last + 1)}
 
 
 def renew_origin(copy: LocalCopy, positions: Positions, *, has_replicas: bool) -> Job[None]:

@@ -89,6 +89,8 @@ class Store:
         if name == b"TOUCH":
             self.touched.append(words[1])
             return number(int(keys.get(words[1]) is not None))
+        if name == b"HPEXPIRETIME" and isinstance(keys.get(words[1]), dict):  # its DUMP looks as if fields expired
+            return b"*%d\r\n%b" % (len(words[4:]), number(-1) * len(words[4:]))
         if name in (b"CONFIG", b"FUNCTION", b"HPTTL", b"HPEXPIRETIME"):
             return b"-ERR unknown command\r\n"
         if name == b"HMGET":

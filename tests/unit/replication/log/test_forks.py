@@ -7,7 +7,7 @@ import pytest
 from dynomite_mp.replication.datacenters import catch_up
 from tests.kit.operations import Transaction
 from tests.sim.log.datacenters import datacenters, settled
-from tests.sim.log.runs import send
+from tests.sim.log.runs import FAULTS, send
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import isolate, write
 
@@ -73,3 +73,31 @@ def test_a_whole_value_of_the_new_history_undoes_no_lost_write(is_late):
     assert stored(other, "key") == b"old"
     heal_slowly(world, heal, is_late=is_late)
     assert [stored(machine, "key") for machine in (one, other, holder)] == [b"lost"] * 3
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("is_same_epoch", [False, True])
+@pytest.mark.parametrize("new_writes", [3, 30])
+def test_a_rollback_is_noticed_after_the_shard_has_taken_a_new_origin(count, is_same_epoch, new_writes):
+    world, one, *others = datacenters(count)
+    settled(world)
+    copy = copy_of(one)
+    if is_same_epoch:
+        FAULTS["kill"](world, one)()
+    write(one, *(f"SET lost{number} v" for number in range(10)))
+    settled(world)
+    one.kill()
+    heal = isolate(one)
+    one.store.keys, one.disks = copy
+    one.start()
+    world.run(2.3)
+    write(one, *(f"SET new{number} v" for number in range(new_writes)))
+    restart = FAULTS["kill"](world, one)
+    for disk in one.disks.values():
+        disk.is_copy = True
+    restart()
+    world.run(2.3)
+    heal()
+    world.run(2)
+    settled(world)
+    assert {stored(machine, key) for machine in (one, *others) for key in ("lost0", "lost9", "new0", "new2")} == {b"v"}
