@@ -75,7 +75,8 @@ class MoveLinks:
         """Why that node may not answer."""
         link = self._extras[address].link if address in self._extras else self.ordinary.get(address)
         if link is not None and link.is_up:
-            return "it runs an earlier release, or `replication: fanout`" if link.is_ours else "it is Netflix Dynomite"
+            ours = "its link is busy, so try again; or it runs an earlier release, or `replication: fanout`"
+            return ours if link.is_ours else "it is Netflix Dynomite"
         return link.last_error if link is not None and link.last_error else "it is not connected"
 
     def tick(self) -> None:
