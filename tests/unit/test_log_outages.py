@@ -64,3 +64,8 @@ def test_a_key_whose_history_is_too_long_to_load_has_no_conflict_with_a_copied_v
 
 def test_a_write_survives_if_two_datacenters_are_rolled_back_while_the_third_is_stopped():
     assert not problems_of(985)
+
+
+def test_no_shard_sends_a_copied_value_that_waits_for_a_result_from_an_absent_datacenter():
+    faults = "rolled_back", "rolled_back", "power", "restored", "datacenter"
+    assert not problems_of(3070, faults, 3, OverlappingOutage)

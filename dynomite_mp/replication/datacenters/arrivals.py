@@ -30,8 +30,10 @@ from typing import Final
 from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, FlushRules, Job, TimedWrite
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
     COMMAND,
     CREATE,
+    DATABASE,
     DEADLINE,
     EXPECT,
     EXPECTED,
@@ -189,7 +191,9 @@ class Arrivals:
             self._want(entry, key, entry.place, True)
             return []
         self._want(entry, key, entry.place, False)
-        unseen = marks.unseen({**entry.seen, entry.origin: entry.number})
+        unseen = marks.unseen(seen := {**entry.seen, entry.origin: entry.number})
+        if is_replaced := marks.has_overwrite(seen):  # the sender's value would then undo a deletion
+            entry, self._merger.expected[key] = entry.without_keys(), None
         is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
@@ -198,7 +202,9 @@ class Arrivals:
             is_earlier = is_outdated or (latest > entry.time and key not in self._window.omitted)
             merged = self._merger.merge(entry, write)
             return rules.beside_unknown(merged, is_earlier) if unseen else merged
-        return [] if is_outdated else self._merger.merge(entry, write)
+        # A write without effect would leave no mark, and its sender would take it for skipped.
+        mark = [(CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)] if is_replaced and write[KIND] == MODIFY else []
+        return [] if is_outdated else [*self._merger.merge(entry, write), *mark]
 
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
@@ -224,15 +230,20 @@ class Arrivals:
             ours = self._marks.setdefault(key, Marks())
             theirs = Marks.unpacked(packed)
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
-            both_wait = theirs.supplier in self._absent and key in self._missing.keys
-            is_unordered = self._is_unordered(page, key, theirs)
+            away = theirs.supplier if theirs.supplier in self._absent else 0
+            is_unordered, is_stale = self._is_unordered(page, key, theirs), bool(theirs.supplier)
             verdict = self._judge(page, key, theirs, window)
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
+            if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
+                verdict = Verdict(False, verdict.marks, sends=True)
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
-            if both_wait and verdict == Verdict(sends=True):
+            if away and key in self._missing.keys and verdict == Verdict(sends=True):
                 self._stale[key] = list(writes)
+            elif away and verdict.takes and not verdict.repeats:  # from now on, both wait for that datacenter
+                self._stale[key] = list(writes)
+                self._want(self._sender, key, away, True, WHOLE)
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
             if page.sent is not None and (verdict.sends or key in page.sent):
@@ -254,6 +265,21 @@ class Arrivals:
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _has_missed_renewal(
+        self, page: Page, key: bytes, writes: Sequence[Write], theirs: Marks, *, is_stale: bool
+    ) -> bool:
+        """Return whether the source's key may be missing only because of a deadline that this side has replaced."""
+        window, now = self._window.keys.get(key), self._now_us
+        if window is None or page.mode is not Mode.MERGES or page.is_whole or theirs.has_overwrite(page.mine):
+            return False
+        lifetime = self._merger.lifetimes.of(key, now)
+        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and self._is_removal(writes)):
+            return False
+        return is_stale or any(one.clock == lifetime.changed for one in window.unseen(0, theirs.contains))
+
+    def _is_removal(self, value: Sequence[Write]) -> bool:
+        return len(value) == 1 and self._datastore.conflicts().is_removal(value[0])
 
     def _is_unordered(self, page: Page, key: bytes, theirs: Marks) -> bool:
         """Like `delete_unordered`, for a copied value. Its source may already have let the other write win."""
@@ -427,7 +453,6 @@ class Arrivals:
 
     def _notes(self, sender: int, absent: Collection[bytes]) -> Job[list[Write]]:
         datastore, lifetimes = self._datastore, self._merger.lifetimes
-        is_removal = datastore.conflicts().is_removal
         writes: list[Write] = []
         for is_portable in (False, True):
             keys = [key for key, (_, form) in self.to_send.items() if (form == PORTABLE) is is_portable]
@@ -442,12 +467,12 @@ class Arrivals:
                 is_needed, form = self.to_send[key]
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
-                lifetime.note_read(None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE], now)
+                lifetime.note_read(None if self._is_removal(own) else own[0][DEADLINE], now)
                 needed_at = sender if is_needed else None
                 writes.append(sent_value(key, () if is_offer else own, needed_at, contains, lifetime))
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
-            asked = sender if place in self._absent else place
+            asked = sender if place in self._absent and key not in self._stale else place
             writes.append(wanted(key, (asked, is_needed, form), lifetimes.of(key, self._now_us, key in absent)))
         return writes
 

@@ -8,6 +8,8 @@
       only modify it                                       top of it
     another shard may be able to repeat one side's       it is skipped until the source has both sides; see
       writes                                               deferrals.py
+    the source's key has expired, and this side has      it is ignored, and the source gets the key's value
+      replaced that deadline
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
     otherwise                                            the side with the latest write wins
 
@@ -187,6 +189,8 @@ def _compare(
             return Verdict(not is_kept, sends=is_kept)
     kept = Marks(dict(theirs.writes), theirs.value, 0, seen)
     kept.join(Marks(dict(window.marks.writes) if window.marks else {}, None, 0, ours.contains))
+    new = {one: mark.number for one, mark in theirs.writes.items() if mark.number > page.mine.get(one, 0)}
+    kept.unlogged = joined(new, window.marks.only_copied if window.marks else {})
     written = [one.clock for one in window.unseen(0, {})] + [one.clock for one in ours.unseen({})] if is_stale else []
     if unseen and max(written, default=0) > max(mark.clock for mark in unseen):
         return Verdict(False, kept, sends=True)

@@ -90,18 +90,21 @@ class Marks:
     a write that it cannot repeat, such as RENAME, and asks for its result."""
     gap: Gap | None = field(default=None, compare=False)
     """In the table, and in a page if the source's log has all entries behind the gap."""
+    unlogged: Seen | None = field(default=None, compare=False)
+    """Of a copied value in the log: the last writes that have reached the shard only in such values. None: any."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
-        return pack((*fields, self.gap) if self.gap else fields)
+        optional = (self.gap, self.unlogged) if self.unlogged is not None else (self.gap,) if self.gap else ()
+        return pack((*fields, *optional))
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
         if not packed:
             return Marks()
         writes, value, *others = unpack(packed)
-        others[3:] = [Gap(*gap) for gap in others[3:]]
+        others[3:4] = [gap and Gap(*gap) for gap in others[3:4]]
         return Marks({origin: Mark(*mark) for origin, mark in writes.items()}, value and ValueMark(*value), *others)
 
     def note_entry(self, seq: int, log_first: int) -> None:
@@ -112,12 +115,15 @@ class Marks:
             self.gap = Gap(self.gap.earlier, self.gap.next_seq, seq)
 
     def note_copied(self, copied: "Marks") -> None:
-        """Add the marks of a copied value. The log does not have its writes, so they count as before the gap."""
+        """Add the marks of a copied value. The writes that the log does not have count as before the gap."""
         self.join(copied)
         self.request = 0
         if self.gap:
-            numbers = {origin: mark.number for origin, mark in copied.writes.items()}
-            self.gap = self.gap._replace(earlier=joined(self.gap.earlier, numbers))
+            self.gap = self.gap._replace(earlier=joined(self.gap.earlier, copied.only_copied))
+
+    @property
+    def only_copied(self) -> Seen:
+        return {origin: mark.number for origin, mark in self.writes.items()} if self.unlogged is None else self.unlogged
 
     def through(self, seq: int) -> Seen | None:
         """Return the vector of the key's writes up to that entry, or None if the table cannot tell."""
@@ -153,6 +159,10 @@ class Marks:
 
     def unseen(self, seen: Mapping[int, int]) -> list[Mark]:
         return [mark for origin, mark in self.writes.items() if mark.number > seen.get(origin, 0)]
+
+    def has_overwrite(self, seen: Mapping[int, int]) -> bool:
+        """Return whether that vector is certainly missing an overwrite, such as a deletion."""
+        return any(0 < mark.overwritten == mark.clock for mark in self.unseen(seen))
 
     def unseen_value(self, seen: Mapping[int, int]) -> int:
         """Return the clock of the whole value if that vector does not have it, and otherwise 0."""

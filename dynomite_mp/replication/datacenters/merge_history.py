@@ -23,7 +23,7 @@ from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.window import Window
+from dynomite_mp.replication.datacenters.window import KeyWindow, Window
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Disk
@@ -233,7 +233,7 @@ class MergeHistory:
             found[key] = marks
         for key, marks in found.items():
             if own := window.keys.get(key):
-                marks.join(own.marks or Marks(contains=own.contains))
+                marks.join(_without_logged(own, seen) if is_page else own.marks or Marks())
                 marks.contains = joined(marks.contains, own.contains)
             if key in window.omitted:
                 seq, clock = window.omitted[key]
@@ -263,3 +263,15 @@ class MergeHistory:
             if self.loaded > paused + LOADED_PER_PAUSE:
                 paused = self.loaded
                 yield from self._copy.datastore.pause()
+
+
+def _without_logged(window: KeyWindow, seen: Seen) -> Marks:
+    """Return the marks of the key's copied values. Such a value also has writes that the window has, and a mark would
+    keep the shard from repeating those on top of a value with that vector."""
+    copied = window.marks or Marks()
+    marks = Marks(dict(copied.writes), copied.value, 0, copied.contains)
+    if copied.unlogged is not None:
+        unseen = (one for one, mark in copied.writes.items() if mark.number > seen.get(one, 0))
+        logged = [one for one in unseen if window.has_write(one, copied.writes[one].number)]
+        marks.limit({one: copied.unlogged.get(one, 0) for one in logged})
+    return marks

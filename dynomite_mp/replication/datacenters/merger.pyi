@@ -34,6 +34,8 @@ class Arrived:
     def place(self) -> int: ...
     @property
     def seen(self) -> Seen: ...
+    def without_keys(self) -> Arrived:
+        """Return the entry without what it says about the existence and the deadlines of its sender's keys."""
 
 @final
 class Merger:

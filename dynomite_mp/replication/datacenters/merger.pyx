@@ -39,6 +39,11 @@ cdef class Arrived:
         self.seen, self.present, self.absent, self.is_early = seen, present, set(absent), is_early
         self.time = clock
 
+    def without_keys(self):
+        cdef Arrived new = Arrived(self.origin, self.number, self.clock, self.seen, {}, (), self.is_early)
+        new.time = self.time
+        return new
+
 
 @cython.final
 cdef class Merger:

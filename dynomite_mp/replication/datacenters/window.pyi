@@ -30,6 +30,7 @@ class KeyWindow:
     def has_skipped(self) -> bool: ...
     def unseen(self, origin: int, seen: Seen) -> list[Item]:
         """Return the writes that a whole value is missing, with those that had no effect here."""
+    def has_write(self, origin: int, number: int) -> bool: ...
     def has_later_value(self, origin: int, seen: Seen, clock: int) -> bool:
         """Return whether this shard has sent or taken a whole value that is concurrent with that entry, and later."""
     def unseen_value(self, seen: Seen) -> int:

@@ -155,6 +155,13 @@ cdef class KeyWindow:
                 last = own if item.label is None else None
         return found
 
+    def has_write(self, int64_t origin, int64_t number):
+        cdef Item item
+        for item in self.items:
+            if item.origin == origin and item.number == number and item.label is not None:
+                return True
+        return False
+
     def has_later_value(self, int64_t origin, dict seen not None, int64_t clock):
         return self.value is not None and self.value.is_unseen(origin, seen) and self.value.clock > clock
 
