@@ -8,13 +8,13 @@ with the latest of those writes is asked for its whole value:
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
-    a write depends on other keys, such as RENAME     WANTED, to its sender, because those keys may differ here
+    a write depends on other keys, such as RENAME     WANTED, to its sender; as needed if a conflict has kept it out
     its keys are in several shards here               SENT_VALUE is in the same entry (see split_writes.py)
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
-    a write arrives that has not seen SENT_VALUE      WANTED, to its sender
+    a write arrives that has not seen SENT_VALUE      WANTED, to its sender; SENT_VALUE again if a write here is later
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
 If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless
@@ -445,6 +445,7 @@ class Arrivals:
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
+        self.to_send = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER)) | self.to_send
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
             is_needed, _ = self.to_send.get(key, (True, WHOLE))
             if is_incomplete and not is_needed:

@@ -11,7 +11,7 @@ from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWin
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, REMINDER, REPLAY,
+    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, RELOAD, REMINDER, REPLAY,
     SENT_VALUE, reminder_of,
 )
 
@@ -53,6 +53,7 @@ cdef class Merger:
     cdef object datastore, new, note_conflict, own
     cdef public int64_t now_ms
     cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
+    cdef readonly set to_offer
     cdef readonly dict expected     # whether each key existed at the sender; None: that says nothing about this side
     cdef readonly Lifetimes lifetimes
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
@@ -65,6 +66,7 @@ cdef class Merger:
         self.own, self.now_ms = own, now_ms
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
+        self.to_offer = set()
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -155,7 +157,9 @@ cdef class Merger:
             is_known = not (found is not None and found.latest) and merged is not None
             is_known = is_known and (key in entry.present or key in entry.absent)
             self.expected[key] = key in entry.present if is_known else None
-        if merged is None and (rival is None or passed or is_expiry):
+        # Until the result of a later RENAME arrives, this value must answer no request, because it would win.
+        cdef bint wins = rival is None or (kind == RELOAD and not is_later(rival, entry.clock, entry.origin))
+        if merged is None and (wins or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         if window is not None:
             window.has_skipped |= merged is None
@@ -166,9 +170,14 @@ cdef class Merger:
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value
-        if value is not None and value.origin == self.own and value.is_unseen(entry.origin, entry.seen):
+        cdef bint loses = rival is not None and is_later(rival, entry.clock, entry.origin)
+        cdef bint is_own = value is not None and value.origin == self.own
+        cdef bint has_sent = is_own and value.is_unseen(entry.origin, entry.seen)
+        if has_sent and loses and rival.origin == self.own and not window.was_needed:
+            self.to_offer.add(key)  # those that have this write have ignored the value, and its sender may never ask
+        elif has_sent and not loses:
             self.want(entry, key, entry.place, False, OFFER, False)
-        elif rival is not None and not is_later(rival, entry.clock, entry.origin):
+        elif rival is not None and not loses:
             self.want(entry, key, entry.place, False, OFFER, False)
         elif rival is not None and rival.origin != self.own:
             self.want(entry, key, place_of(rival.origin), False, OFFER, False)
