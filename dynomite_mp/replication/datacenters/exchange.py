@@ -49,11 +49,13 @@ from dynomite_mp.replication.datacenters.origins import (
     Sync,
     is_base,
     place_of,
+    remote_origins,
     slot,
     sync_number,
     sync_of,
 )
 from dynomite_mp.replication.datacenters.positions import START, Positions
+from dynomite_mp.replication.datacenters.receiver_forks import ReceiverForks
 from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
@@ -79,7 +81,7 @@ class Peering:
         self._by_place = {one.remote.place: one for one in self.shippers}
         self.history = MergeHistory(env, copy, env.host.disk(shard), positions)
         self.catch_up = CatchUp(env, shard, copy, positions, self.shippers)
-        self._supplier = Supplier(env, copy, positions)
+        self._supplier, self._receiver_forks = Supplier(env, copy, positions), ReceiverForks(copy.log)
         self.flushes = Flushes(env, shard, copy, positions, self._entry_clock)
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
@@ -213,9 +215,10 @@ class Peering:
             fork = self._inherited
         if fork is not None:
             self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
-        if is_new and (former := self._positions.former_forks(status.origins)):
-            forks = self.catch_up.forks
-            forks |= {origin: min(fork, forks.get(origin, fork)) for origin, fork in former.items()}
+        gone, forks = self.catch_up.orphaned(remote_origins(self._copy.origins)), self.catch_up.forks
+        found = self._receiver_forks.find(place_of(status.origin), status.origins, gone)
+        found |= self._positions.former_forks(status.origins) if is_new else {}
+        forks |= {origin: min(fork, forks.get(origin, fork)) for origin, fork in found.items()}
 
     @property
     def _may_reuse_origin(self) -> bool:

@@ -101,3 +101,35 @@ def test_a_rollback_is_noticed_after_the_shard_has_taken_a_new_origin(count, is_
     world.run(2)
     settled(world)
     assert {stored(machine, key) for machine in (one, *others) for key in ("lost0", "lost9", "new0", "new2")} == {b"v"}
+
+
+@pytest.mark.parametrize("is_restored", [False, True], ids=["lost", "restored"])
+@pytest.mark.parametrize("restarts", [0, 1, 2])
+@pytest.mark.parametrize("new_writes", [3, 30])
+def test_the_receivers_notice_a_rollback_of_a_datacenter_that_never_does(is_restored, restarts, new_writes):
+    world, one, other, holder = datacenters(3)
+    write(one, "SET gone v")
+    settled(world)
+    copy, second_copy = copy_of(one), copy_of(one)
+    isolate(other)
+    for _ in range(restarts):
+        FAULTS["kill"](world, one)()
+    write(one, "DEL gone", *(f"SET lost{number} v" for number in range(10)))
+    assert world.run(3, lambda: stored(holder, "lost9"))
+    one.kill()
+    world.cut.clear()
+    heal = isolate(holder)
+    one.store.keys, one.disks = copy
+    one.start()
+    world.run(2.3)
+    write(one, *(f"SET new{number} v" for number in range(new_writes)))
+    assert world.run(3, lambda: stored(other, f"new{new_writes - 1}"))
+    one.kill()
+    heal()
+    if is_restored:
+        one.store.keys = second_copy[0]
+        one.restore(second_copy[1])
+        one.start()
+    world.run(8)
+    for machine in (other, holder, one)[: 2 + is_restored]:
+        assert [stored(machine, key) for key in ("gone", "lost0", "lost9", "new0", "new2")] == [None, *[b"v"] * 4]
