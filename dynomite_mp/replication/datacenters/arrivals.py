@@ -14,6 +14,7 @@ with the latest of those writes is asked for its whole value:
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
+    the same, with a third datacenter                 WANTED follows if it is ignored, and SENT_VALUE if it is taken
     a write arrives that has not seen SENT_VALUE      WANTED, to its sender; SENT_VALUE again if a write here is later
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
@@ -64,12 +65,13 @@ from dynomite_mp.replication.datacenters.marks import (
     Marks,
     Seen,
     copied_reply,
+    covers,
     joined,
 )
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
-from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value
+from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -332,13 +334,14 @@ class Arrivals:
     # ---- whole values
 
     def _take_value_request(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
-        window = self._window.keys.get(key)
-        is_stale = window is not None and window.awaits_value(entry.seen.get(self._own, 0))
-        if place != place_of(self._own):
+        window, seen = self._window.keys.get(key) or KeyWindow(), entry.seen.get(self._own, 0)
+        # A value without the latest write would claim that write, and win. The writer's value goes to all datacenters.
+        # The writer can in turn only wait for a later write, so no shards wait for each other.
+        if place != place_of(self._own) or any(place_of(one) not in self._absent for one in window.skipped or ()):
             return
         if self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)
-        elif is_needed or not (is_stale or self._merger.to_want.get(key, (0, False))[WANTED_IS_NEEDED]):
+        elif is_needed or not (window.awaits_value(seen) or self._merger.to_want.get(key, (0, 0))[WANTED_IS_NEEDED]):
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
 
@@ -363,10 +366,13 @@ class Arrivals:
             return []
         if marks:
             marks.contains = seen
-        unseen = window.unseen(entry.origin, seen)
-        if _has_later(entry, window) or (unseen and not is_needed):
+        unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
+        if _has_later(entry, window):
             return []
-        if any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen):
+        is_replaced = any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen)
+        if is_replaced or ((unseen or not has_latest) and not is_needed):
+            if unseen and self._window.has_third:  # a third one may take it; if the sender is lost, the request remains
+                self._want(entry, key, entry.place, False)
             return []
         if not writes:
             self._want(entry, key, entry.place, False, WHOLE)
@@ -376,6 +382,8 @@ class Arrivals:
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = self._standing(window, unseen, theirs) if unseen else []
+        if standing and self._window.has_third and has_latest:
+            self._merger.to_offer.add(key)  # the datacenters with those writes have ignored the value
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
@@ -485,12 +493,6 @@ class Arrivals:
             self._host.count("log_incomplete_merges")
             return True
         return False
-
-
-def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:
-    """Build a request for a whole value. `request`: the place that is asked, whether the value is needed, and how it is
-    wanted."""
-    return WANTED, 0, (key,), b"", pack((*request, lifetime.packed)), 0
 
 
 def _has_later(entry: Arrived, window: KeyWindow) -> bool:

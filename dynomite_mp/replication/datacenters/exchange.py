@@ -33,7 +33,7 @@ from dynomite_mp.protocol.log.messages import AWAIT, CatchingUp, RemoteFetch, Re
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import rollbacks
-from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged, wanted
+from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.flushes import Flushes
@@ -56,7 +56,7 @@ from dynomite_mp.replication.datacenters.origins import (
 )
 from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.receiver_forks import ReceiverForks
-from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes
+from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes, wanted
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of

@@ -157,12 +157,13 @@ cdef class Merger:
             is_known = not (found is not None and found.latest) and merged is not None
             is_known = is_known and (key in entry.present or key in entry.absent)
             self.expected[key] = key in entry.present if is_known else None
-        # Until the result of a later RENAME arrives, this value must answer no request, because it would win.
-        cdef bint wins = rival is None or (kind == RELOAD and not is_later(rival, entry.clock, entry.origin))
-        if merged is None and (wins or passed or is_expiry):
+        cdef bint wins = rival is not None and not is_later(rival, entry.clock, entry.origin)
+        if merged is None and (rival is None or (wins and kind == RELOAD) or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         if window is not None:
             window.has_skipped |= merged is None
+            if merged is None and wins:
+                window.skipped = {entry.origin: entry.number}
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
@@ -212,7 +213,7 @@ cdef class Merger:
     cpdef int want(self, Arrived entry, bytes key, place, bint is_needed, form=OFFER, bint has_expired=False) except -1:
         cdef KeyWindow window = self.window.keys.get(key)
         cdef bint is_asked = (window is not None and window.was_needed >= is_needed and place == entry.place
-                              and window.wanted > entry.seen.get(self.own, 0))
+                              and window.asked == place and window.wanted > entry.seen.get(self.own, 0))
         if is_needed and not has_expired:
             self.lifetimes.incomplete.add(key)
         if form != OFFER or not is_asked:

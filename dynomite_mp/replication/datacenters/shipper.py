@@ -274,3 +274,9 @@ def sent_value(
     """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
     the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow."""
     return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0
+
+
+def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:
+    """Build a request for a whole value. `request`: the place that is asked, whether the value is needed, and how it is
+    wanted."""
+    return WANTED, 0, (key,), b"", pack((*request, lifetime.packed)), 0

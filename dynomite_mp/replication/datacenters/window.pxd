@@ -43,6 +43,8 @@ cdef class KeyWindow:
     cdef readonly dict contains     # what the last value that was taken had seen; it may include writes still to come
     cdef int64_t wanted             # the number of the entry that last asked for the whole value
     cdef bint was_needed
+    cdef int64_t asked              # the place of that request
+    cdef readonly dict skipped      # the origin and number of the latest write, if the key waits for that side's value
     cdef readonly bint has_skipped  # no rule has fitted a remote write, so the log does not have it
     cdef Lifetime lifetime
     cdef readonly object marks      # of the writes in a value from a catch-up
@@ -61,7 +63,7 @@ cdef class KeyWindow:
 @cython.final
 cdef class Window:
     cdef object copy, label, kind
-    cdef bint has_third
+    cdef readonly bint has_third
     cdef readonly dict keys
     cdef readonly set expired       # keys with a merge after a deadline; `read` must not skip their lifetimes
     cdef tuple last_flush           # of a cache: its timestamp and its write

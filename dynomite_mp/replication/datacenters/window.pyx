@@ -16,7 +16,8 @@ from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
 from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
-    VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, Mark, Marks,
+    VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
+    Marks,
 )
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.ports import NoteKind
@@ -308,7 +309,8 @@ cdef class Window:
         item.is_write = False
         cdef KeyWindow window = self.add(item)
         window.marks = Marks.unpacked(unpack(reply)[VALUE_MARKS])
-        window.contains, window.wanted, window.was_needed = window.marks.contains, 0, False
+        window.contains, window.wanted = window.marks.contains, 0
+        window.was_needed, window.skipped = False, None
         self.has_marks = True
         return window
 
@@ -385,10 +387,14 @@ cdef class Window:
         kind = item.write[KIND]
         item.label = "" if kind == REPLAY else self.label_of(item.write)
         cdef KeyWindow window = self.add(item)
+        if item.label is not None:
+            window.skipped = None
         if kind == SENT_VALUE or kind == CHECKPOINT:
             note_value(window, item)
         elif kind == WANTED:
-            window.wanted, window.was_needed = item.number, unpack(item.write[EXPECTED])[WANTED_IS_NEEDED]
+            request = unpack(item.write[EXPECTED])
+            window.wanted, window.asked = item.number, request[WANTED_PLACE]
+            window.was_needed = request[WANTED_IS_NEEDED]
         return window
 
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
@@ -405,6 +411,8 @@ cdef class Window:
             item.label = self.label_of(item.write)
             return self.add(item)
         window = self.keys.get(item.key)
+        if window is not None and is_value:
+            window.skipped = None
         if window is not None and not is_value and (kind == OVERWRITE or kind == MODIFY):
             self.add(item)
         return window
@@ -468,7 +476,7 @@ cdef Py_ssize_t size_of(Item item) except -1:
 cdef void note_value(KeyWindow window, Item value) noexcept:
     """Record the key's latest whole value. The answer to an earlier request may lose to this value, so that request no
     longer counts."""
-    window.value, window.wanted, window.was_needed = value, 0, False
+    window.value, window.wanted, window.was_needed, window.skipped = value, 0, False, None
 
 
 cdef tuple marked(tuple write, absent):

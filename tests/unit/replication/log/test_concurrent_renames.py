@@ -1,11 +1,12 @@
 """A RENAME in one datacenter and a write of its key in another, in the simulator."""
 
+from itertools import product
 from random import Random
 
 import pytest
 
 from tests.sim.log.datacenters import datacenters, settled
-from tests.sim.log.runs import FAULTS, partition
+from tests.sim.log.runs import FAULTS, partition, send
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import isolate, write
 
@@ -59,3 +60,39 @@ def test_the_survivors_become_equal_if_the_last_entries_of_a_lost_datacenter_arr
     world.run(10)
     assert stored(other, "{k}") == stored(third, "{k}")
     assert stored(other, "{k}") in ((b"70",) if is_rename_later else (b"2", b"71"))
+
+
+COMMANDS = {"S": "SET {key} {name}", "R": "RENAME {key}{name} {key}", "A": "APPEND {key} {name}"}
+
+
+def three_writes(seed):
+    """Each datacenter writes each key, less than a round trip after the one before it."""
+    rng, delay_ms = Random(seed), (10, 40)[seed % 2]
+    world, *machines = datacenters(3, seed=seed, delay_ms=delay_ms)
+    keys = {"{" + "".join(kinds) + "}": kinds for kinds in product(COMMANDS, repeat=3)}
+    write(machines[0], *(f"SET {key}{name} old{name}" for key in keys for name in ("", "a", "b", "c")))
+    settled(world)
+    for key, kinds in keys.items():
+        delay_us = rng.randrange(60_000)
+        for machine, kind, name in zip((machines[1], machines[0], machines[2]), kinds, "abc", strict=True):
+            delay_us += rng.randrange(7000, delay_ms * 1000 + 8000)
+            words = tuple(COMMANDS[kind].format(key=key, name=name).encode().split())
+            world.at(delay_us, send, machine, words, "DC_QUORUM", lambda *_: None)
+    return world, machines, keys, rng.random() * 4 * delay_ms / 1000
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_datacenter_answers_with_a_value_that_is_missing_the_latest_write(seed):
+    world, machines, keys, _ = three_writes(seed)
+    world.run(0.3)
+    settled(world)
+    assert [key for key in keys if not stored(machines[0], key).endswith(b"c")] == []
+
+
+@pytest.mark.parametrize("seed", [*range(8), 52, 57, 76])
+def test_the_survivors_become_equal_if_a_datacenter_is_lost_during_a_conflict(seed):
+    world, (lost, one, other), keys, delay_s = three_writes(seed)
+    world.run(0.06 + delay_s)
+    lost.kill()
+    world.run(8)
+    assert [key for key in keys if stored(one, key) != stored(other, key)] == []

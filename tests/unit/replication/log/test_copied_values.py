@@ -4,12 +4,12 @@ from unittest.mock import Mock
 
 from dynomite_mp.protocol.log.entries import Entry, entry_of
 from dynomite_mp.protocol.log.messages import RemoteValues
-from dynomite_mp.replication.datacenters.arrivals import wanted
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, note_marks
 from dynomite_mp.replication.datacenters.merger import WHOLE
 from dynomite_mp.replication.datacenters.origins import origin_of
+from dynomite_mp.replication.datacenters.shipper import wanted
 from dynomite_mp.replication.datacenters.window import KeyWindow
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import call, datacenters, settled
