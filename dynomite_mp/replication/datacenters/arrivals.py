@@ -312,8 +312,7 @@ class Arrivals:
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
-        self._sender = entry
-        taken: list[Write] = []
+        self._sender, taken = entry, list[Write]()
         for key, own in by_first_key(writes).items():
             window = self._window.keys.get(key)
             if window is not None and (window.unseen(entry.origin, entry.seen) or _has_later(entry, window)):
@@ -334,10 +333,11 @@ class Arrivals:
     # ---- whole values
 
     def _take_value_request(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
-        window, seen = self._window.keys.get(key) or KeyWindow(), entry.seen.get(self._own, 0)
+        window = self._window.keys.get(key) or KeyWindow()
+        writers, seen = set(map(place_of, window.skipped or ())), entry.seen.get(self._own, 0)
         # A value without the latest write would claim that write, and win. The writer's value goes to all datacenters.
-        # The writer can in turn only wait for a later write, so no shards wait for each other.
-        if place != place_of(self._own) or any(place_of(one) not in self._absent for one in window.skipped or ()):
+        # That write is later than all writes here, so the writer waits for this shard in turn only if it needs the key.
+        if place != place_of(self._own) or writers.difference(self._absent, [entry.place] if is_needed else ()):
             return
         if self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)

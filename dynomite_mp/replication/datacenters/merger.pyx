@@ -162,7 +162,7 @@ cdef class Merger:
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         if window is not None:
             window.has_skipped |= merged is None
-            if merged is None and wins:
+            if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
                 window.skipped = {entry.origin: entry.number}
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
