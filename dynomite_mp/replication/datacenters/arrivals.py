@@ -11,6 +11,7 @@ with the latest of those writes is asked for its whole value:
     a write depends on other keys, such as RENAME     WANTED, to its sender; as needed if a conflict has kept it out
     its keys are in several shards here               SENT_VALUE is in the same entry (see split_writes.py)
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
+    the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
@@ -118,8 +119,7 @@ class Arrivals:
         """Merge a remote entry's writes. `marks` are those of the writes that the window does not have."""
         self._sender = entry
         self._marks.update(marks)
-        operations: list[Merged] = []
-        values: list[Merged] = []
+        operations, values = list[Merged](), list[Merged]()
         for time, writes in runs:
             entry.time = time
             yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
@@ -333,13 +333,13 @@ class Arrivals:
     # ---- whole values
 
     def _take_value_request(self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int) -> None:
-        window = self._window.keys.get(key) or KeyWindow()
-        writers, seen = set(map(place_of, window.skipped or ())), entry.seen.get(self._own, 0)
-        # A value without the latest write would claim that write, and win. The writer's value goes to all datacenters.
-        # That write is later than all writes here, so the writer waits for this shard in turn only if it needs the key.
-        if place != place_of(self._own) or writers.difference(self._absent, [entry.place] if is_needed else ()):
+        if place != place_of(self._own):
             return
-        if self._is_filling:  # its value may be only a part
+        window, seen = self._window.keys.get(key) or KeyWindow(), entry.seen.get(self._own, 0)
+        writers = set(map(place_of, window.skipped or ())).difference(self._absent, [entry.place] if is_needed else ())
+        if writers:  # its value would claim the latest write without having it; the writer's goes to all datacenters
+            self._want(entry, key, writers.pop(), False)
+        elif self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)
         elif is_needed or not (window.awaits_value(seen) or self._merger.to_want.get(key, (0, 0))[WANTED_IS_NEEDED]):
             needed, before = self.to_send.get(key, (False, OFFER))

@@ -85,7 +85,7 @@ def test_writes_on_both_sides_of_a_partition_are_merged_by_the_rules(before, ear
 
 
 @pytest.mark.parametrize("count", [2, 3])
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [*range(10), 12, 154])
 def test_bursts_of_writes_with_several_keys_and_short_lives_leave_all_datacenters_equal(seed, count):
     assert bursts(seed, count) == []
 
