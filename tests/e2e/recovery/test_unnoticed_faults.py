@@ -235,8 +235,9 @@ def test_a_node_starts_on_a_full_disk_and_full_disks_are_named(tmp_path):
             disks[node] = SmallDisk(damage.data_dir(node), 32)
 
     with log_stage(prepare=prepare, peer_silence_ms=2000) as stage, contextlib.ExitStack() as stack:
-        for disk in disks.values():
+        for node, disk in disks.items():
             stack.callback(disk.close)
+            stack.callback(node.stop)  # first, or it would write into the folder under the disk while that is deleted
         *others, victim = leader_first(stage.cluster)
         victim.stop()
         disks[victim].fill()
