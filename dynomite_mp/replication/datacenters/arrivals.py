@@ -8,7 +8,7 @@ with the latest of those writes is asked for its whole value:
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
-    a write depends on other keys, such as RENAME     WANTED, to its sender; as needed if a conflict has kept it out
+    a write depends on other keys, such as RENAME     WANTED, to its sender; as needed if it is later and skipped
     its keys are in several shards here               SENT_VALUE is in the same entry (see split_writes.py)
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key

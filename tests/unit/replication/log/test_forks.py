@@ -23,6 +23,18 @@ def copy_of(machine):
     return machine.store.snapshot(), machine.files()
 
 
+def start_new_history(one, copy, holder):
+    """Start a killed machine from the copy while the holder of its lost writes is cut off. Return what ends the cut."""
+    world = one.world
+    heal = isolate(holder)
+    one.store.keys, one.disks = copy
+    one.start()
+    world.run(2.3)
+    write(one, *(f"SET new{number} v" for number in range(15)))
+    world.run(1)
+    return heal
+
+
 def heal_slowly(world, heal, *, is_late):
     """`is_late`: the entries arrive long before any shard looks at another one's changed keys."""
     with mock.patch.object(catch_up, "has_notice", (lambda *_: False) if is_late else catch_up.has_notice):
@@ -42,12 +54,7 @@ def test_the_answer_to_a_request_from_the_lost_history_deletes_no_key(is_late):
     assert world.run(1, lambda: stored(holder, "key"))
     world.cut.clear()
     one.kill()
-    heal = isolate(holder)
-    one.store.keys, one.disks = copy
-    one.start()
-    world.run(2.3)
-    write(one, *(f"SET new{number} v" for number in range(15)))
-    world.run(1)
+    heal = start_new_history(one, copy, holder)
     heal_slowly(world, heal, is_late=is_late)
     assert [stored(machine, "key") for machine in (one, other, holder)] == [b"lost"] * 3
 
@@ -64,12 +71,7 @@ def test_a_whole_value_of_the_new_history_undoes_no_lost_write(is_late):
     world.run(1)
     one.kill()
     world.cut.clear()
-    heal = isolate(holder)
-    one.store.keys, one.disks = copy
-    one.start()
-    world.run(2.3)
-    write(one, *(f"SET new{number} v" for number in range(15)))
-    world.run(1)
+    heal = start_new_history(one, copy, holder)
     assert stored(other, "key") == b"old"
     heal_slowly(world, heal, is_late=is_late)
     assert [stored(machine, "key") for machine in (one, other, holder)] == [b"lost"] * 3
