@@ -53,8 +53,6 @@ class Positions:
             for place, one in self.remote.items()
         }
         self._owns = {place: env.host.keys_in(one.shard) for place, one in self.remote.items()}
-        self.is_split = len(self.remote) > len(env.remote)
-        """Some datacenter has this shard's keys in several shards."""
         self._floor: Seen = {}
         self._floor_key: object = None  # `_floor` and `_first` are cached while their keys stay the same
         self._first_key, self._first = -1, 0
@@ -62,9 +60,6 @@ class Positions:
     def owners(self, key: bytes) -> list[int]:
         """Return the places of the key in the other datacenters."""
         return [place for place, owns in self._owns.items() if owns(key)]
-
-    def are_split(self, keys: Sequence[bytes]) -> bool:
-        return any(len(set(map(owns, keys))) > 1 for owns in self._owns.values())
 
     def flushes_in(self, origins: Mapping[int, int], place: int = 0) -> dict[int, int]:
         """Return the times of the flushes of the shard's keys, or of those that it shares with a place."""

@@ -4,15 +4,16 @@ The shipper stores nothing. Whenever either side has a new leader, it resumes at
 If the log no longer reaches back that far, or if the receiver is empty, it waits for the receiver's catch-up.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from dynomite_mp.datastore.interface import owned_writes
+from dynomite_mp.datastore.interface import Datastore, Job, owned_writes
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     CHECKPOINT,
+    DEADLINE,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
@@ -43,6 +44,7 @@ from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.results import RESULT, as_overwrites, computed_by
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -217,6 +219,7 @@ class Shipper:
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
         if not entry.is_sent:
             return None
+        entry = as_overwrites(self._copy.datastore, entry)
         (writes, lengths), seen = self._writes_of(entry), remote_origins(entry.seen)
         states = (entry.present, entry.absent) if writes else ({}, ())
         ranges = entry.seen if HAS_RANGES in entry.seen else {}
@@ -274,6 +277,21 @@ def sent_value(
     """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
     the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow."""
     return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0
+
+
+def result_notes(datastore: Datastore, writes: Iterable[Write], now_us: int) -> Job[list[Write]]:
+    """Return the values that those writes have computed; see results.py. Call this right after their transaction.
+    The values are portable, because another datacenter may run another version of the datastore."""
+    keys = dict.fromkeys(key for write in writes if len(write[KEYS]) > 1 for key in computed_by(datastore, write))
+    if not keys:
+        return []
+    values = by_first_key((yield from datastore.values(keys, True, now_us // 1000)))
+    yield from datastore.verify()
+    is_removal, notes = datastore.conflicts().is_removal, list[Write]()
+    for key, own in values.items():
+        deadline_ms = None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE]
+        notes.append(sent_value(key, own, RESULT, {}, Lifetime.of_result(deadline_ms, now_us)))
+    return notes
 
 
 def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:

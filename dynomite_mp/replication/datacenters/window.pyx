@@ -19,6 +19,7 @@ from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
     Marks,
 )
+from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
@@ -232,6 +233,7 @@ cdef class Window:
         return (<KeyWindow>self.keys[key]).lifetime if key in self.keys else None
 
     def note(self, int64_t own, entry):
+        entry = as_overwrites(self.copy.datastore, entry)
         seq, now, own_number = entry.seq, entry.clock, self.copy.log.number_of(entry.seq)
         cdef set absent = set(entry.absent), unnoted = set(absent)
         cdef dict present = entry.present

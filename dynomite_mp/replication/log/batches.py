@@ -50,7 +50,7 @@ from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.split_writes import split_results
+from dynomite_mp.replication.datacenters.shipper import result_notes
 from dynomite_mp.replication.datacenters.write_times import EntryClock
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpoint import checkpoint
@@ -399,8 +399,9 @@ class Batches:
         if batch.arrivals is not None:
             refused = [key for work in batch.works for key in work.failed]
             batch.notes += yield from batch.arrivals.finish(executed, refused)
-        elif self._positions.is_split and record:
-            batch.notes += yield from split_results(copy, self._positions, batch)
+        elif env.remote and record:
+            writes = (write for work in batch.works if not work.is_overwrite for write in work.writes)
+            batch.notes[:0] = yield from result_notes(copy.datastore, writes, batch.started_us)
         if record:
             self._set_entry(batch, operations, executed, origins)
 

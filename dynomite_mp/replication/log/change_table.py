@@ -36,6 +36,7 @@ from dynomite_mp.protocol.log.entries import (
     unkept,
     unpack,
 )
+from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
 from dynomite_mp.replication.log.rebased_changes import RebasedChanges
@@ -72,6 +73,9 @@ class ChangeTable(RebasedChanges):
         """Return whether the write makes the earlier values of its keys invalid."""
         rules = self._datastore.flush_rules if self._datastore else None
         return write[KIND] == OVERWRITE or (rules is not None and rules.replaces(write))
+
+    def as_overwrites(self, entry: Entry) -> Entry:
+        return as_overwrites(self._datastore, entry) if self._datastore else entry
 
     def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
         """Return the rows of the keys that these entries change. A merged write may be older than the value that it

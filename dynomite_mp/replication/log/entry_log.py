@@ -335,7 +335,7 @@ class EntryLog:
         keys = marked_keys(page).union(rows)
         stored = self.changes.get(keys)
         marks = {key: Marks.unpacked(stored[key].marks if key in stored else b"") for key in keys}
-        for entry in page:
+        for entry in map(self.changes.as_overwrites, page):
             for key in marked_keys((entry,)):
                 marks[key].note_entry(entry.seq, self.first)
             for key in note_marks(entry, self.number_of(entry.seq), marks, self.changes.replaces).difference(rows):

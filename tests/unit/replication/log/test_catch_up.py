@@ -234,6 +234,7 @@ def test_datacenters_with_different_values_end_equal_when_they_first_meet():
     assert all(stored(next(iter(world.machines.values())), key) for key in ("both", "dc1", "dc2", "dc3"))
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_rename_survives_the_return_of_a_datacenter_that_has_lost_its_log():
     """That datacenter cannot repeat the RENAME, so its values are stale while the other one copies them."""
     world, one, other = datacenters()
@@ -321,6 +322,7 @@ def test_a_rollback_that_only_the_slower_of_two_receivers_knows_of_leaves_all_eq
 
 
 @pytest.mark.parametrize("has_conflict", [False, True])
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_rename_survives_an_earlier_value_that_only_a_catch_up_delivers(has_conflict, monkeypatch):
     world, one, other = datacenters(limits=SHORT_LOG)
     write(other, "SET {k}new earlier", "RENAME {k}new k")
@@ -367,6 +369,7 @@ def test_a_rollback_that_only_an_unreachable_receiver_knows_of_leaves_all_equal(
 
 @pytest.mark.parametrize("racks", [1, 3])
 @pytest.mark.parametrize("is_last_entry", [False, True])
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_rename_survives_if_the_shard_that_has_skipped_it_loses_its_log(racks, is_last_entry):
     world = started(0, 1, 1, remote=[(racks, 1)])
     one, *others = world.machines.values()

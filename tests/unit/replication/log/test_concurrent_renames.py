@@ -10,6 +10,8 @@ from tests.sim.log.runs import FAULTS, partition, send
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import isolate, write
 
+pytestmark = pytest.mark.usefixtures("both_kinds_of_entries")
+
 
 @pytest.mark.parametrize("earlier", ["SET {k} old", "DEL {k}", "INCR {k}", "EXPIRE {k} 900"])
 @pytest.mark.parametrize("seed", range(4))

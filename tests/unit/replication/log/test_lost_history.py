@@ -80,6 +80,7 @@ def test_a_rollback_is_noticed_from_the_values_of_an_unfinished_catch_up(is_same
     assert [stored(one, "a"), stored(other, "after")] == [b"lost", b"30"]
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_replaced_datacenter_does_not_answer_for_a_rename_that_only_a_third_one_has():
     world, one, skipping, third = datacenters(3)
     write(one, "SET {k}new new", "SET k old")
@@ -98,6 +99,7 @@ def test_a_replaced_datacenter_does_not_answer_for_a_rename_that_only_a_third_on
     assert stored(one, "k") == b"new"
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_restored_datacenter_answers_for_a_rename_that_both_others_have_skipped():
     world, one, *others = datacenters(3)
     write(one, "SET {k}new new", "SET k old")
@@ -209,6 +211,7 @@ def test_a_page_meets_the_marks_of_a_copied_value_that_the_window_has_dropped():
     assert done.value.value[b"a"].unseen(seen)
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_restored_datacenter_gets_the_result_of_its_lost_rename_from_a_third_one():
     world, one, skipping, third = datacenters(3)
     write(one, "SET {k}new new", "SET k old")
@@ -347,6 +350,7 @@ def test_an_entry_brings_back_no_deleted_key_during_a_scan_of_all_keys():
     assert stored(one, "k") is None
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_request_for_a_value_is_answered_if_a_catch_up_from_a_third_datacenter_passes_over_it():
     world, writer, asker, third = datacenters(3)
     write(writer, "SET {k}new new", "SET k old")
@@ -369,6 +373,7 @@ def test_a_request_for_a_value_is_answered_if_a_catch_up_from_a_third_datacenter
     assert stored(asker, "k") == b"new"
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_two_datacenters_that_have_skipped_a_rename_do_not_undo_it_while_its_writer_is_absent():
     world, writer, *others = datacenters(3, limits=SHORT_LOG)
     write(writer, "SET {k}new new", "SET k old")
@@ -401,6 +406,7 @@ def test_keys_that_a_wrong_clock_has_expired_return_from_another_datacenter(coun
     assert [stored(one, f"k{number}") for number in range(20)] == [b"v"] * 20
 
 
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_catch_up_does_not_undo_a_rename_that_its_source_has_skipped_in_a_conflict():
     world, one, other = datacenters()
     write(one, "SET {k}new later")

@@ -54,6 +54,7 @@ def test_a_leader_without_the_backlog_hands_over_to_a_replica_that_has_it():
 
 @pytest.mark.parametrize("later", [0, 1000])
 @pytest.mark.parametrize("is_trimmed", [False, True])
+@pytest.mark.usefixtures("entries_without_results")
 def test_a_value_that_waits_for_a_skipped_write_does_not_undo_it_at_the_writer(is_trimmed, later):
     world = started(0, 1, remote=[(1, 1)], delay_ms=10)
     writer, other = world.machines.values()

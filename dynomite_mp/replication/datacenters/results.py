@@ -1,0 +1,64 @@
+"""Between datacenters, a command that computes keys from other keys is an overwrite of each key that it changes.
+
+    in the log               RENAME a b, INCR b, and the values of a and b
+    between datacenters      UNLINK a, RESTORE b
+
+Another datacenter cannot repeat such a command, because the keys that it reads may differ there or be in another shard.
+If it had to ask for the result, it would acknowledge a write that it does not have, and the loss of this datacenter
+would lose that write. So the leader adds the results to the entry (shipper.result_notes).
+
+The command stays in the entry for the followers, and so that a late SET of its source can follow it.
+
+Invariant: the shipper, the window and the marks read the same writes, those of `as_overwrites`.
+"""
+
+from itertools import takewhile
+from typing import Final
+
+from dynomite_mp.datastore.interface import Datastore
+from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
+    EXPECTED,
+    KEYS,
+    KIND,
+    MODIFY,
+    RELOAD,
+    SENT_VALUE,
+    SOURCE,
+    WRITES,
+    Entry,
+    Write,
+    unpack,
+)
+
+RESULT: Final = -1
+"""In a SENT_VALUE, as the place that needs it. A leader of release 0.3.0 sends it as any other whole value."""
+
+
+def as_overwrites(datastore: Datastore, entry: Entry) -> Entry:
+    """Return the entry with each result in place of all writes of its key. The results begin its last operation."""
+    last = entry.operations[-1] if entry.operations else None
+    if last is None or not last[WRITES] or last[WRITES][0][KIND] != SENT_VALUE:
+        return entry
+    contents = ((note[KEYS][0], unpack(note[EXPECTED])) for note in last[WRITES] if note[KIND] == SENT_VALUE)
+    results = {key: writes for key, (_, writes, _, _) in takewhile(lambda one: one[1][0] == RESULT, contents)}
+    if not results:
+        return entry
+    unplaced, operations = dict(results), [(*last[:WRITES], last[WRITES][len(results) :], last[SOURCE])]
+    for operation in reversed(entry.operations[:-1]):
+        kept: list[Write] = []
+        for write in operation[WRITES]:
+            if write[KIND] >= CANCELLED or results.keys().isdisjoint(write[KEYS]):
+                kept.append(write)
+                continue
+            kept += [part for part in datastore.by_key(write) if part[KEYS][0] not in results]
+            kept += [one for key in computed_by(datastore, write) for one in unplaced.pop(key, ())]
+        operations.append((*operation[:WRITES], kept, operation[SOURCE]))
+    present = {key: deadline for key, deadline in entry.present.items() if key not in results}
+    absent = [key for key in entry.absent if key not in results]
+    return entry._replace(operations=operations[::-1], present=present, absent=absent)
+
+
+def computed_by(datastore: Datastore, write: Write) -> list[bytes]:
+    parts = datastore.by_key(write) if write[KIND] == MODIFY and len(write[KEYS]) > 1 else ()
+    return [part[KEYS][0] for part in parts if part[KIND] == RELOAD]
