@@ -11,9 +11,11 @@ from tests.sim.log.runs import FAULTS, send
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import isolate, write
 
+pytestmark = pytest.mark.usefixtures("both_kinds_of_entries")
+
 
 def rename_to(machine, key, value):
-    """Each other datacenter asks for the result."""
+    """If the entry has no result, each other datacenter asks for it."""
     commands = (b"SET", b"{%b}new" % key, value), (b"RENAME", b"{%b}new" % key, key)
     send(machine, Transaction(commands), "DC_QUORUM", lambda *_: None)
 

@@ -1,10 +1,13 @@
-"""Commands whose keys another datacenter has in different shards, in the simulator."""
+"""Commands such as RENAME reach other datacenters as overwrites, in the simulator."""
 
 import pytest
 
 from dynomite_mp.protocol.log.entries import KIND, WANTED, WRITES, entry_of
-from tests.sim.log.datacenters import bursts, call, settle_all, settled
-from tests.sim.log.runs import ask, started
+from tests.kit.operations import Transaction
+from tests.sim.log.datacenters import bursts, call, datacenters, replied, settle_all, settled
+from tests.sim.log.runs import ask, partition, send, started
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
 
 
 def unequal():
@@ -47,3 +50,47 @@ def test_the_result_crosses_the_link_once():
 @pytest.mark.parametrize("seed", range(3))
 def test_bursts_of_concurrent_writes_leave_all_datacenters_equal(seed, count):
     assert bursts(seed, count, last_nodes=2) == []
+
+
+@pytest.mark.parametrize("earlier", ["SET {k} earlier", "APPEND {k} x", "EXPIRE {k}new 900", "SET {k}new earlier"])
+@pytest.mark.parametrize("count", [2, 3])
+def test_a_rename_that_conflicts_survives_the_loss_of_its_datacenter(count, earlier):
+    world, one, *others = datacenters(count)
+    write(one, "SET {k}new new")
+    settled(world)
+    partition(world, [machine.member for machine in others], [one.member], is_one_way=True)
+    write(others[0], earlier)
+    world.run(0.01)
+    replied(one, Transaction(((b"RENAME", b"{k}new", b"{k}"), (b"SET", b"{k}done", b"1"))))
+    assert world.run(1, lambda: stored(others[0], "{k}done"))
+    one.kill()
+    world.run(8)
+    assert {(stored(machine, "{k}new"), stored(machine, "{k}")) for machine in others} == {(None, b"new")}
+
+
+@pytest.mark.parametrize("is_rename_later", [False, True])
+@pytest.mark.parametrize("overflowing", [(), (0,), (1,)], ids=["no log", "the log with the RENAME", "the other log"])
+def test_a_rename_merges_as_an_overwrite_after_an_outage(overflowing, is_rename_later):
+    world, *machines = datacenters(2, limits=SHORT_LOG)
+    write(machines[0], "SET {k} 1", "SET {k}new 70")
+    settled(world)
+    heal = isolate(machines[0])
+    steps = [(machines[1], "INCR {k}"), (machines[0], "RENAME {k}new {k}")]
+    for machine, command in steps if is_rename_later else reversed(steps):
+        write(machine, command)
+        world.run(0.1)
+    overflow(*(machines[at] for at in overflowing))
+    heal()
+    settled(world)
+    if is_rename_later:
+        assert {stored(machine, "{k}") for machine in machines} == {b"70"}
+    else:  # a catch-up does not repeat an increment that only a whole value has
+        assert {stored(machine, "{k}") for machine in machines} == {b"2" if overflowing == (1,) else b"71"}
+
+
+def test_a_result_has_the_other_writes_of_its_entry_once():
+    world, one, other = datacenters(2)
+    commands = "INCR {k}a", "RENAME {k}a {k}b", "INCR {k}b", "MSET {k}a 5 {k}c 6", "COPY {k}c {k}d", "INCR {k}c"
+    send(one, Transaction(tuple(tuple(text.encode().split()) for text in commands)), "DC_QUORUM", lambda *_: None)
+    assert world.run(1, lambda: stored(other, "{k}a"))
+    assert [stored(other, "{k}" + name) for name in "abcd"] == [b"5", b"2", b"7", b"6"]
