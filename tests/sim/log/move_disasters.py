@@ -162,6 +162,7 @@ class MovingDisaster(Disaster):
         self.copies = {machine: [] for machine in self.world.machines.values()}
         self.has_wrong_clocks = self._is_over = self._has_chosen_leader = self._has_aborted = False
         self._kept_counts, self._kept, self._maps, self._wanted = Counter(), {}, {}, None
+        self._given_up = {}
 
     def switch_off(self, machine):
         if machine.mover is not None:
@@ -234,7 +235,9 @@ class MovingDisaster(Disaster):
                 if (known := machine.stored.map) and known.generation < current.generation:  # it may restart a copy
                     former = known.layout.ranges_of(machine.stored.id)
                     found = set(filter(machine.keys_in(Shard("", (), former)), found))
-                if gone := [key for key in self._kept.get(machine, set()) - found if any(one(key) for one in owns)]:
+                deleted, given_up = self._kept.get(machine, set()) - found, self._given_up.get(machine, set())
+                self._given_up[machine] = given_up - deleted
+                if gone := [key for key in deleted - given_up if any(one(key) for one in owns)]:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
                 self._kept[machine] = found
             world.at(100_000, self._watch)
@@ -329,8 +332,17 @@ class MovingDisaster(Disaster):
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:
                     self.note("the operator chooses", stuck.choices[0])
                     self._has_chosen_leader = True
+                    self._give_up_behind(stuck.choices[0].leader, replica.shard)
                     machine.happen(machine.life, replica.decide, (), stuck.choices[0].leader)
                     return
+
+    def _give_up_behind(self, member, shard):
+        """`recover` has said that this choice gives up the keys that the leader is missing. So a replica without a whole
+        copy may delete them once. They must still return from the other datacenters."""
+        machines = [one for one in self.world.machines.values() if one.member in shard.members and one.node]
+        held = {key for one in machines if one.member == member for key in one.store.keys.values}
+        for machine in (one for one in machines if not is_whole(one, shard)):
+            self._given_up[machine] = set(filter(self.world.keys_in(shard), self._kept.get(machine, set()) - held))
 
     def _waits_for_dc1(self):
         """Whether some shard offers dc1 as a choice, or is about to. Any other choice would give up writes of dc1."""
