@@ -103,6 +103,9 @@ class MemcacheStore:
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         return operations
 
+    def for_any_version(self, write: Write) -> Write:
+        return write
+
     def is_dump(self, write: Write) -> bool:
         return False
 

@@ -39,6 +39,7 @@ from dynomite_mp.datastore.redis.script_journal import TRIAL, record_in
 from dynomite_mp.datastore.redis.steps import about_each, split_name
 from dynomite_mp.datastore.redis.swaps import emptied_by
 from dynomite_mp.datastore.redis.transactions import EXEC, Rejected, Transactions, trouble
+from dynomite_mp.datastore.redis.value_writes import expiring, failing, for_any_version, length_check, value_writes
 from dynomite_mp.datastore.redis.watches import Watches
 from dynomite_mp.datastore.redis.writes import Effects
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, RESERVED, Entry, Operation, Write
@@ -159,6 +160,9 @@ class RedisStore:
 
     def is_dump(self, write: Write) -> bool:
         return merge.name_of(write) == b"restore"
+
+    def for_any_version(self, write: Write) -> Write:
+        return for_any_version(write)
 
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return with_deadline(write, deadline_ms)
@@ -376,7 +380,7 @@ class RedisStore:
                 commands = yield from pieces.of_dump(key, dump, deadline)
             else:
                 commands = [request(b"RESTORE", key, deadline, text_of(dump), b"REPLACE", b"ABSTTL")]
-            writes += _as_writes(database, name, commands, deadline)
+            writes += value_writes(database, name, commands, deadline)
         return writes
 
     def page_values(self, keys: Iterable[bytes], is_portable: bool, now_ms: int) -> Job[list[Write]]:
@@ -401,7 +405,7 @@ class RedisStore:
             ends = [] if none_expire else (yield from self._about_each(b"PEXPIRETIME", names))
             keys, command, others = joined_strings(names, found, ends)
             writes += [(OVERWRITE, 0, keys, command, b"", 0)] if keys else ()
-            writes += [_expiring(names[at], value, int(ends[at][1:])) for at, value in others if value is not None]
+            writes += [expiring(names[at], value, int(ends[at][1:])) for at, value in others if value is not None]
             left += [names[at] for at, value in others if value is None]
         return writes + (yield from self._measured_dumps(left, is_portable, now_ms, pieces))
 
@@ -424,9 +428,9 @@ class RedisStore:
             if value is None or deadline < 0:  # it is no string, or it has expired since it was read
                 left.append(name)
             else:
-                writes += _as_writes(0, name, (yield from pieces.of_string(name, value, deadline)), deadline)
+                writes += value_writes(0, name, (yield from pieces.of_string(name, value, deadline)), deadline)
                 if len(value) > PIECE_BYTES:  # the receiver may evict the key between two pieces
-                    writes.insert(len(writes) - bool(deadline), _length_check(name, len(value)))
+                    writes.insert(len(writes) - bool(deadline), length_check(name, len(value)))
         return writes + (yield from self._measured_dumps(left, False, now_ms, pieces))
 
     def _portable(self, database: int, key: bytes, kind: bytes, dump: bytes, deadline: int) -> Job[list[bytes]]:
@@ -442,18 +446,18 @@ class RedisStore:
         needs_commands = is_special and (is_collection or has_ambiguous_element(text_of(dump)))
         if (is_special or kind not in elements.TYPES) and not needs_commands:
             if is_error(dump):
-                return [_failing(UNREADABLE % dump[1:-2])]
+                return [failing(UNREADABLE % dump[1:-2])]
             payload = plain or text_of(dump)
             if len(payload) > self._largest_bytes:  # an operator may have raised the limit
                 self._note_largest(*(yield from ask(LIMITS)))
             if len(payload) <= self._largest_bytes:  # otherwise RESTORE would close the connection
                 return [request(b"RESTORE", key, deadline, payload, b"REPLACE", b"ABSTTL")]
             if not is_collection:
-                return [_failing(TOO_LARGE % len(payload))]
+                return [failing(TOO_LARGE % len(payload))]
         try:
             commands = yield from elements.commands_for(key, kind, ask, has_field_deadlines=is_special)
         except elements.Unreadable as failure:
-            return [_failing(UNREADABLE % failure.args[0][1:-2])]
+            return [failing(UNREADABLE % failure.args[0][1:-2])]
         return [request(b"UNLINK", key), *commands, *([request(b"PEXPIREAT", key, deadline)] if deadline else ())]
 
     def with_stored_deadlines(self, writes: Sequence[Write], now_ms: int) -> Job[list[Write]]:
@@ -474,27 +478,6 @@ class RedisStore:
         return found
 
 
-def _as_writes(database: int, name: bytes, commands: Sequence[bytes], deadline: int) -> list[Write]:
-    first: Write = OVERWRITE, database, (name,), commands[0], b"", deadline
-    return [first, *((MODIFY, database, (name,), command, b"", 0) for command in commands[1:])]
-
-
-def _length_check(name: bytes, size_bytes: int) -> Write:
-    return MODIFY, 0, (name,), request(b"STRLEN", name), b":%d\r\n" % size_bytes, 0
-
-
-def _expiring(name: bytes, value: bytes, deadline: int) -> Write:
-    if deadline < 0:  # it has expired since it was read
-        return OVERWRITE, 0, (name,), request(b"UNLINK", name), b"", 0
-    return OVERWRITE, 0, (name,), request(b"SET", name, value, b"PXAT", deadline), b"", deadline
-
-
 def _number(before: bytes, text: bytes) -> int:
     found = re.search(before + rb"(\d+)", text)
     return int(found[1]) if found else 0
-
-
-def _failing(why: bytes) -> bytes:
-    """Return a command that fails, in place of a value that cannot be sent. The replica that gets it reports the key
-    and asks again later, and the leader goes on serving."""
-    return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, why)

@@ -368,8 +368,9 @@ class Arrivals:
         unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
         if _has_later(entry, window):
             return []
+        wins = window.skipped == {entry.origin: entry.number}  # it is the result of the latest write; see results.py
         is_replaced = any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen)
-        if is_replaced or ((unseen or not has_latest) and not is_needed):
+        if not wins and (is_replaced or ((unseen or not has_latest) and not is_needed)):
             if unseen and self._window.has_third:  # a third one may take it; if the sender is lost, the request remains
                 self._want(entry, key, entry.place, False)
             return []
@@ -380,8 +381,8 @@ class Arrivals:
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        standing = self._standing(window, unseen, theirs) if unseen else []
-        if standing and self._window.has_third and has_latest:
+        standing = self._standing(window, unseen, theirs) if unseen and not wins else []
+        if (standing or wins) and self._window.has_third and has_latest:
             self._merger.to_offer.add(key)  # the datacenters with those writes have ignored the value
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)

@@ -11,7 +11,7 @@ Invariant: a vector never claims a write that the datastore is missing, unless a
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of

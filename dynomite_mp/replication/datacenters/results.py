@@ -9,10 +9,12 @@ would lose that write. So the leader adds the results to the entry (shipper.resu
 
 The command stays in the entry for the followers, and so that a late SET of its source can follow it.
 
+If a result needs several commands, as without DUMP, the entry travels as it is, with its results as whole values. An
+overwrite would get the later concurrent writes between its commands.
+
 Invariant: the shipper, the window and the marks read the same writes, those of `as_overwrites`.
 """
 
-from itertools import takewhile
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
@@ -30,19 +32,25 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     unpack,
 )
+from dynomite_mp.protocol.log.packing import pack
 
 RESULT: Final = -1
 """In a SENT_VALUE, as the place that needs it. A leader of release 0.3.0 sends it as any other whole value."""
+RESULT_PREFIX: Final = pack((RESULT, 0, 0, 0))[:2]
+
+
+def is_result(write: Write) -> bool:
+    return write[KIND] == SENT_VALUE and write[EXPECTED].startswith(RESULT_PREFIX)
 
 
 def as_overwrites(datastore: Datastore, entry: Entry) -> Entry:
     """Return the entry with each result in place of all writes of its key. The results begin its last operation."""
     last = entry.operations[-1] if entry.operations else None
-    if last is None or not last[WRITES] or last[WRITES][0][KIND] != SENT_VALUE:
+    if last is None or not last[WRITES] or not is_result(last[WRITES][0]):
         return entry
-    contents = ((note[KEYS][0], unpack(note[EXPECTED])) for note in last[WRITES] if note[KIND] == SENT_VALUE)
-    results = {key: writes for key, (_, writes, _, _) in takewhile(lambda one: one[1][0] == RESULT, contents)}
-    if not results:
+    results = {note[KEYS][0]: unpack(note[EXPECTED])[1] for note in filter(is_result, last[WRITES])}
+    is_removal = datastore.conflicts().is_removal
+    if any(rest or not (datastore.is_dump(first) or is_removal(first)) for first, *rest in results.values()):
         return entry
     unplaced, operations = dict(results), [(*last[:WRITES], last[WRITES][len(results) :], last[SOURCE])]
     for operation in reversed(entry.operations[:-1]):

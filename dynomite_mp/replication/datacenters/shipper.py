@@ -280,17 +280,17 @@ def sent_value(
 
 
 def result_notes(datastore: Datastore, writes: Iterable[Write], now_us: int) -> Job[list[Write]]:
-    """Return the values that those writes have computed; see results.py. Call this right after their transaction.
-    The values are portable, because another datacenter may run another version of the datastore."""
+    """Return the values that those writes have computed; see results.py. Call this right after their transaction."""
     keys = dict.fromkeys(key for write in writes if len(write[KEYS]) > 1 for key in computed_by(datastore, write))
     if not keys:
         return []
-    values = by_first_key((yield from datastore.values(keys, True, now_us // 1000)))
+    values = by_first_key((yield from datastore.values(keys, False, now_us // 1000)))
     yield from datastore.verify()
     is_removal, notes = datastore.conflicts().is_removal, list[Write]()
     for key, own in values.items():
         deadline_ms = None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE]
-        notes.append(sent_value(key, own, RESULT, {}, Lifetime.of_result(deadline_ms, now_us)))
+        portable = list(map(datastore.for_any_version, own))  # another datacenter may run another version
+        notes.append(sent_value(key, portable, RESULT, {}, Lifetime.of_result(deadline_ms, now_us)))
     return notes
 
 

@@ -36,7 +36,7 @@ from dynomite_mp.protocol.log.entries import (
     unkept,
     unpack,
 )
-from dynomite_mp.replication.datacenters.results import as_overwrites
+from dynomite_mp.replication.datacenters.results import as_overwrites, is_result
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
 from dynomite_mp.replication.log.rebased_changes import RebasedChanges
@@ -111,7 +111,7 @@ class ChangeTable(RebasedChanges):
                 are_values |= {key: int(is_whole or self._is_dump(one)) for one in replacing for key in one[KEYS]}
                 latest |= dict.fromkeys(keys, (entry.seq, timestamp))
                 if source == AT_QUORUM:
-                    keys = [key for write in unkept(writes) for key in write[KEYS]]
+                    keys = [key for write in unkept(writes) if not is_result(write) for key in write[KEYS]]
                 quorum |= dict.fromkeys(keys, entry.seq if source == AT_QUORUM else 0)
         for key, row in self.get(rows.keys() - latest).items():
             latest[key] = row.replaced_seq, row.replaced_us

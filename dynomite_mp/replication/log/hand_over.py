@@ -57,6 +57,7 @@ from dynomite_mp.protocol.log.messages import (
     Replies,
 )
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
+from dynomite_mp.replication.datacenters.results import is_result
 from dynomite_mp.replication.log.early_writes import NEVER_EARLY, early_in, has_lost_entries, with_kept
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -329,7 +330,7 @@ class HandOver:
         self._read = max(page[-1].seq if page else 0, self._read)
         for entry in page or ():
             quorum = (one[WRITES] for one in entry.operations if one[SOURCE] == AT_QUORUM and self._sets_aside)
-            self._uncommitted.update(key for writes in quorum for write in writes for key in write[KEYS])
+            self._uncommitted.update(key for own in quorum for one in own if not is_result(one) for key in one[KEYS])
             if operations := [self._at_leader(one) for one in early_in(entry) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}

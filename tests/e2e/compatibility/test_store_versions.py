@@ -12,6 +12,7 @@ from dynomite_mp.datastore import managed
 from dynomite_mp.datastore.redis.dialect import CHUNK, Redis
 from dynomite_mp.protocol.redis.plain_values import fitted, plain_value
 from dynomite_mp.protocol.redis.requests import request
+from tests.e2e.log.stage import total
 from tests.kit.cluster import Cluster, running_cluster
 from tests.kit.load.bare_store import BareStore, find_store_binary
 from tests.kit.nodes import Node, Resp, wait_for
@@ -203,3 +204,20 @@ def test_a_repair_deletes_nothing_that_it_cannot_copy(place: int) -> None:
         for node in holders:
             with node.store() as store:
                 assert store.call("HGET", "alone", "f") == b"v"
+
+
+def test_another_datacenter_accepts_the_first_form_of_a_result() -> None:
+    """A refused result would count as a conflict, and would be lost if its datacenter failed before it sent another."""
+
+    def prepare(nodes: list[Node]) -> None:
+        for node, binary in zip(nodes, binaries(), strict=True):
+            node.environ["PATH"] = f"{Path(binary).parent}:{os.environ['PATH']}"
+
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, prepare=prepare) as running:
+        for place, node in enumerate(running.nodes):
+            with node.connect() as client:
+                for words in COMMANDS.replace("{0}", f"{{{place}}}").replace("\n", " ; ").split(" ; "):
+                    if words.strip():
+                        assert not isinstance(client.call(*words.split()), hiredis.ReplyError), words
+        wait_for(lambda: not unequal(running), 30, "equal datacenters")
+        assert total(running, "log_merge_conflicts") == 0

@@ -337,8 +337,8 @@ class MovingDisaster(Disaster):
                     return
 
     def _give_up_behind(self, member, shard):
-        """`recover` has said that this choice gives up the keys that the leader is missing. So a replica without a whole
-        copy may delete them once. They must still return from the other datacenters."""
+        """`recover` has said that this choice gives up the keys that the leader is missing. So a replica without a
+        whole copy may delete them once. They must still return from the other datacenters."""
         machines = [one for one in self.world.machines.values() if one.member in shard.members and one.node]
         held = {key for one in machines if one.member == member for key in one.store.keys.values}
         for machine in (one for one in machines if not is_whole(one, shard)):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynomite_mp.replication.log import batches
 from dynomite_mp.datastore.redis import store
+from dynomite_mp.replication.log import batches
 
 
 @pytest.fixture

@@ -2,12 +2,21 @@
 
 import pytest
 
+from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.protocol.log.entries import KIND, WANTED, WRITES, entry_of
 from tests.kit.operations import Transaction
 from tests.sim.log.datacenters import bursts, call, datacenters, replied, settle_all, settled
-from tests.sim.log.runs import ask, partition, send, started
-from tests.sim.log.scripts import stored
+from tests.sim.log.runs import ask, differences, partition, send, started
+from tests.sim.log.scripts import leader_first, stored
 from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
+
+
+@pytest.fixture(params=["one command", "several commands"])
+def both_forms(request, monkeypatch, portable_values):
+    if request.param == "several commands":
+        values = RedisStore.values
+        monkeypatch.setattr(RedisStore, "values", lambda own, keys, _, now_ms: values(own, keys, True, now_ms))
+    return request.param
 
 
 def unequal():
@@ -54,6 +63,7 @@ def test_bursts_of_concurrent_writes_leave_all_datacenters_equal(seed, count):
 
 @pytest.mark.parametrize("earlier", ["SET {k} earlier", "APPEND {k} x", "EXPIRE {k}new 900", "SET {k}new earlier"])
 @pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.usefixtures("both_forms")
 def test_a_rename_that_conflicts_survives_the_loss_of_its_datacenter(count, earlier):
     world, one, *others = datacenters(count)
     write(one, "SET {k}new new")
@@ -94,3 +104,35 @@ def test_a_result_has_the_other_writes_of_its_entry_once():
     send(one, Transaction(tuple(tuple(text.encode().split()) for text in commands)), "DC_QUORUM", lambda *_: None)
     assert world.run(1, lambda: stored(other, "{k}a"))
     assert [stored(other, "{k}" + name) for name in "abcd"] == [b"5", b"2", b"7", b"6"]
+
+
+@pytest.mark.parametrize(
+    ("later", "on_top", "alone"), [("INCR {k}", b"201", b"101"), ("APPEND {k} +", b"200+", b"100+")]
+)
+def test_a_later_write_does_not_come_between_the_commands_of_a_result(later, on_top, alone, both_forms):
+    world, one, other = datacenters(2)
+    write(one, "SET {k} 100", "SET {k}new 200")
+    settled(world)
+    write(one, "RENAME {k}new {k}")
+    world.run(0.005)
+    write(other, later)
+    settled(world)
+    assert stored(one, "{k}") == stored(other, "{k}") == (on_top if both_forms == "one command" else alone)
+
+
+@pytest.mark.parametrize("fillers", [0, 20], ids=["whole log", "trimmed log"])
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_the_results_of_an_isolated_leader_are_merged(is_leader, fillers):
+    world, one, other = datacenters(2, racks=3, limits=SHORT_LOG)
+    write(one, "SET {k}old 7")
+    settled(world)
+    alone = leader_first(world)[0 if is_leader else 1]
+    heal = partition(world, [alone.member])
+    world.run(1.5)
+    for command in ("RENAME {k}old {k}a", "INCR {k}a", "COPY {k}a {k}b", *[f"SET filler {'x' * 500}"] * fillers):
+        assert isinstance(ask(alone, *command.split()), bytes | int)
+    world.run(1)
+    heal()
+    settled(world)
+    assert [stored(other, "{k}" + name) for name in ("old", "a", "b")] == [None, b"8", b"8"]
+    assert not differences(world)
