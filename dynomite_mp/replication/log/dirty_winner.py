@@ -27,6 +27,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.messages import Contents, Fetch, Requests, Role, Status, role_of
 from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.datacenters.results import is_result
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.leader import Leader
@@ -164,7 +165,8 @@ def _misses_renewed_keys(copy: LocalCopy, commit: int, commands: Commands, now_m
     renewed: set[bytes] = set()
     for page in copy.log.pages(copy.clean):
         for entry in page:
-            for _, _, keys, command, _, deadline in (write for one in entry.operations for write in one[WRITES]):
+            writes = (write for one in entry.operations for write in one[WRITES] if not is_result(write))
+            for _, _, keys, command, _, deadline in writes:
                 is_renewal = deadline > now_ms or (not deadline and command and commands.sets_deadline(command))
                 if not keys:
                     renewed.clear()

@@ -1,11 +1,13 @@
 """Which writes of a log may have been answered without a majority, and so need a hand-over."""
 
+from collections.abc import Container
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import (
     AT_QUORUM,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
+    KEYS,
     SOURCE,
     WRITES,
     Entry,
@@ -15,6 +17,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.messages import Contents, Remains
+from dynomite_mp.replication.datacenters.results import is_result
 from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -31,6 +34,12 @@ def has_lost_entries(copy: LocalCopy, fork: int) -> bool:
 
 def early_in(entry: Entry) -> list[Operation]:
     return [with_kept(one) for one in entry.operations if one[SOURCE] not in NEVER_EARLY and one[WRITES]]
+
+
+def keys_written_at(entry: Entry, sources: Container[int]) -> list[bytes]:
+    """Return the keys of the operations with those sources. A result is no write; its command has its own source."""
+    writes = (write for one in entry.operations if one[SOURCE] in sources for write in one[WRITES])
+    return [key for write in writes if not is_result(write) for key in write[KEYS]]
 
 
 def with_kept(operation: Operation) -> Operation:

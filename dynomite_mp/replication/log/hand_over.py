@@ -57,8 +57,7 @@ from dynomite_mp.protocol.log.messages import (
     Replies,
 )
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
-from dynomite_mp.replication.datacenters.results import is_result
-from dynomite_mp.replication.log.early_writes import NEVER_EARLY, early_in, has_lost_entries, with_kept
+from dynomite_mp.replication.log.early_writes import NEVER_EARLY, early_in, has_lost_entries, keys_written_at, with_kept
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import Values, additions, merged_without_value
@@ -306,8 +305,7 @@ class HandOver:
 
     def _read_lifetimes(self, pages: Iterator[list[Entry]]) -> Job[None]:
         for entry in (page := next(pages, None)) or ():
-            others = (one[WRITES] for one in entry.operations if one[SOURCE] in NEVER_EARLY)
-            self._lifetimes.note(entry, early_in(entry), (key for own in others for one in own for key in one[KEYS]))
+            self._lifetimes.note(entry, early_in(entry), keys_written_at(entry, NEVER_EARLY))
         if page is None:
             yield from self._lifetimes.look_up()
             self._unread = None
@@ -329,8 +327,7 @@ class HandOver:
             self._changed_from = b""
         self._read = max(page[-1].seq if page else 0, self._read)
         for entry in page or ():
-            quorum = (one[WRITES] for one in entry.operations if one[SOURCE] == AT_QUORUM and self._sets_aside)
-            self._uncommitted.update(key for own in quorum for one in own if not is_result(one) for key in one[KEYS])
+            self._uncommitted.update(keys_written_at(entry, [AT_QUORUM]) if self._sets_aside else ())
             if operations := [self._at_leader(one) for one in early_in(entry) if self._select(entry.seq, one)]:
                 written = {key: one[TIMESTAMP] for one in operations for write in one[WRITES] for key in write[KEYS]}
                 self._written |= {key: self._value_time(entry.seq, when) for key, when in written.items()}

@@ -136,3 +136,16 @@ def test_the_results_of_an_isolated_leader_are_merged(is_leader, fillers):
     settled(world)
     assert [stored(other, "{k}" + name) for name in ("old", "a", "b")] == [None, b"8", b"8"]
     assert not differences(world)
+
+
+def test_a_rename_of_an_isolated_leader_takes_its_increments_along():
+    world, _, other = datacenters(2, racks=3)
+    leader, alone, *_ = leader_first(world)
+    heal = partition(world, [alone.member])
+    world.run(2)
+    assert (ask(alone, "INCRBY", "{k}", 100), ask(alone, "RENAME", "{k}", "{k}new")) == (100, b"OK")
+    world.run(0.1)
+    write(leader, "INCR {k}")
+    heal()
+    settled(world)
+    assert (stored(other, "{k}"), stored(other, "{k}new")) == (b"1", b"100")
