@@ -409,8 +409,8 @@ class Datastore(Protocol):
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Give each write of a handed-over entry what Conflicts.merge must know of the entry's later writes."""
 
-    def for_any_version(self, write: Write) -> Write:
-        """The same write of `values`, in a form that other versions accept, if one command can do that."""
+    def for_any_version(self, write: Write) -> Write | None:
+        """A value of one write, as one write that all versions of the datastore accept. None: it has no such form."""
 
     def is_dump(self, write: Write) -> bool:
         """Whether it is an overwrite that may stand for a change of the earlier value, whose effect was unknown."""

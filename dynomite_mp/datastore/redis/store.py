@@ -70,6 +70,7 @@ UNREADABLE: Final = b"ERR the leader cannot read it: %b"
 ROOM_SHARE: Final = 0.95
 PAGE_TRIAL: Final = request(b"MSET", RESERVED, b""), request(b"APPEND", RESERVED, b""), request(b"STRLEN", RESERVED)
 """The optional commands that store a page. They are queued in TRIAL's transaction, and never executed."""
+RESTORE: Final = request(b"RESTORE", RESERVED, 0, b"")  # it is tried in the same way
 FORBIDDEN: Final = b"-NOPERM", b"-ERR unknown command"
 
 
@@ -89,7 +90,7 @@ class RedisStore:
         self.apply, self.link = self._applier.apply, self._transactions.link
         self.partial_values = PartialValues(self._transactions, self._applier.keep_applying)
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
-        self._is_near_limit = self._is_on_disk = self._can_evict = False
+        self._is_near_limit = self._is_on_disk = self._can_evict = self._may_restore = False
         self._largest_bytes, self.reading_bytes, self.transaction_bytes = LARGEST_BYTES, 0, 0
         self._strays: list[bytes] = []
 
@@ -161,8 +162,9 @@ class RedisStore:
     def is_dump(self, write: Write) -> bool:
         return merge.name_of(write) == b"restore"
 
-    def for_any_version(self, write: Write) -> Write:
-        return for_any_version(write)
+    def for_any_version(self, write: Write) -> Write | None:
+        """The receiver's user usually has the same rights, and its datastore the same limit."""
+        return for_any_version(write, self._largest_bytes if self._may_restore else 0)
 
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return with_deadline(write, deadline_ms)
@@ -215,10 +217,11 @@ class RedisStore:
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
         sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
-        questions = request(b"PEXPIRETIME", RESERVED), *LIMITS, *sections, *TRIAL[:-1], *PAGE_TRIAL, TRIAL[-1]
+        questions = request(b"PEXPIRETIME", RESERVED), *LIMITS, *sections, *TRIAL[:-1], *PAGE_TRIAL, RESTORE, TRIAL[-1]
         expiretime, largest, buffer, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
         if is_error(trial.pop()):  # a refused DISCARD leaves the transaction open, and makes EXEC abort it
             yield Exchange(EXEC, 1)
+        self._may_restore = not trial.pop().startswith(FORBIDDEN)
         self._is_on_disk = b"\ndisk_" in persistence
         self._has_exact_counts = b"\nkvrocks_version:" not in server  # its INFO gives the result of its last count
         self._creates_consumers = not BEFORE_REDIS_7_2.search(server)

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from dynomite_mp.datastore.redis.merge import name_of
-from dynomite_mp.datastore.redis.pieces import PIECE_BYTES
 from dynomite_mp.protocol.log.entries import MODIFY, OVERWRITE, Write
 from dynomite_mp.protocol.redis.plain_values import plain_value
 from dynomite_mp.protocol.redis.requests import request
@@ -31,13 +30,13 @@ def failing(why: bytes) -> bytes:
     return request(b"EVAL", b"return redis.error_reply(ARGV[1])", 0, why)
 
 
-def for_any_version(write: Write) -> Write:
-    """See Datastore.for_any_version. A large value keeps its form, because its conversion would block the io worker."""
+def for_any_version(write: Write, largest_bytes: int) -> Write | None:
+    """See Datastore.for_any_version. `largest_bytes`: the limit of RESTORE."""
     kind, database, keys, command, expected, deadline = write
-    if len(command) > PIECE_BYTES or name_of(write) != b"restore":
-        return write
+    if name_of(write) != b"restore":
+        return write if name_of(write) == b"unlink" else None
     name, key, end, dump, *options = words_in(command)
-    plain = plain_value(dump, keeps_counters=True)
-    if plain is None or len(plain) > PIECE_BYTES:
-        return write
+    plain = plain_value(dump, keeps_counters=True) if largest_bytes else None
+    if plain is None or len(plain) > largest_bytes:
+        return None
     return kind, database, keys, request(name, key, end, plain, *options), expected, deadline

@@ -9,8 +9,9 @@ would lose that write. So the leader adds the results to the entry (shipper.resu
 
 The command stays in the entry for the followers, and so that a late SET of its source can follow it.
 
-If a result needs several commands, as without DUMP, the entry travels as it is, with its results as whole values. An
-overwrite would get the later concurrent writes between its commands.
+An overwrite must be one command that every version of the datastore accepts. Several commands would get the later
+concurrent writes between them, and a refused one would leave half of a RENAME. If a result has no such form, the entry
+travels as it is, with all its results as whole values.
 
 Invariant: the shipper, the window and the marks read the same writes, those of `as_overwrites`.
 """
@@ -34,24 +35,23 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.packing import pack
 
-RESULT: Final = -1
-"""In a SENT_VALUE, as the place that needs it. A leader of release 0.3.0 sends it as any other whole value."""
-RESULT_PREFIX: Final = pack((RESULT, 0, 0, 0))[:2]
+AS_OVERWRITE, AS_VALUE = -1, -2
+"""In a SENT_VALUE with a result, as the place that needs it. Release 0.3.0 sends both as any other whole value."""
+PREFIXES: Final = {form: pack((form, 0, 0, 0))[:2] for form in (AS_OVERWRITE, AS_VALUE)}
 
 
 def is_result(write: Write) -> bool:
-    return write[KIND] == SENT_VALUE and write[EXPECTED].startswith(RESULT_PREFIX)
+    return write[KIND] == SENT_VALUE and write[EXPECTED][:2] in PREFIXES.values()
 
 
 def as_overwrites(datastore: Datastore, entry: Entry) -> Entry:
     """Return the entry with each result in place of all writes of its key. The results begin its last operation."""
     last = entry.operations[-1] if entry.operations else None
-    if last is None or not last[WRITES] or not is_result(last[WRITES][0]):
+    if last is None or not last[WRITES] or not is_result(first := last[WRITES][0]):
+        return entry
+    if not first[EXPECTED].startswith(PREFIXES[AS_OVERWRITE]):
         return entry
     results = {note[KEYS][0]: unpack(note[EXPECTED])[1] for note in filter(is_result, last[WRITES])}
-    is_removal = datastore.conflicts().is_removal
-    if any(rest or not (datastore.is_dump(first) or is_removal(first)) for first, *rest in results.values()):
-        return entry
     unplaced, operations = dict(results), [(*last[:WRITES], last[WRITES][len(results) :], last[SOURCE])]
     for operation in reversed(entry.operations[:-1]):
         kept: list[Write] = []

@@ -44,7 +44,7 @@ from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.results import RESULT, as_overwrites, computed_by
+from dynomite_mp.replication.datacenters.results import AS_OVERWRITE, AS_VALUE, as_overwrites, computed_by
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -285,12 +285,15 @@ def result_notes(datastore: Datastore, writes: Iterable[Write], now_us: int) -> 
     if not keys:
         return []
     values = by_first_key((yield from datastore.values(keys, False, now_us // 1000)))
+    single = {key: write for key, own in values.items() if len(own) == 1 and (write := datastore.for_any_version(*own))}
+    if others := [key for key in keys if key not in single]:
+        values |= by_first_key((yield from datastore.values(others, True, now_us // 1000)))
     yield from datastore.verify()
     is_removal, notes = datastore.conflicts().is_removal, list[Write]()
-    for key, own in values.items():
+    for key, own in (values | {key: [write] for key, write in single.items()}).items():
         deadline_ms = None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE]
-        portable = list(map(datastore.for_any_version, own))  # another datacenter may run another version
-        notes.append(sent_value(key, portable, RESULT, {}, Lifetime.of_result(deadline_ms, now_us)))
+        lifetime = Lifetime.of_result(deadline_ms, now_us)
+        notes.append(sent_value(key, own, AS_VALUE if others else AS_OVERWRITE, {}, lifetime))
     return notes
 
 

@@ -216,6 +216,9 @@ def test_another_datacenter_accepts_the_first_form_of_a_result() -> None:
     with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, prepare=prepare) as running:
         for place, node in enumerate(running.nodes):
             with node.connect() as client:
+                for _ in range(6):
+                    client.call("RPUSH", f"{{{place}}}large", *(os.urandom(1000) for _ in range(1000)))
+                assert client.call("RENAME", f"{{{place}}}large", f"{{{place}}}renamed") == b"OK"
                 for words in COMMANDS.replace("{0}", f"{{{place}}}").replace("\n", " ; ").split(" ; "):
                     if words.strip():
                         assert not isinstance(client.call(*words.split()), hiredis.ReplyError), words

@@ -4,7 +4,6 @@ import itertools
 from dataclasses import replace
 
 from dynomite_mp.datastore.interface import Exchange, StoreOptions
-from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.log.entries import KEYS, RESERVED
 from dynomite_mp.protocol.redis.replies import error_line
@@ -17,7 +16,7 @@ from dynomite_mp.replication.moves.ports import MapStore, Stored
 
 from . import runs
 from .disk import MemoryDisk
-from .store import Connection
+from .store import Connection, SimulatedRedis
 from .world import BUSY_TICK_US, IDLE_TICK_US, Machine, World
 
 SPACE = 2**32
@@ -55,7 +54,7 @@ class MoveHost:
         return self._machine.keys_in(Shard("", (), ranges))
 
     def datastore(self, name, ranges):
-        return RedisStore(name, self.keys_in(ranges), StoreOptions())
+        return SimulatedRedis(name, self.keys_in(ranges), StoreOptions())
 
     def connect(self, is_wanted):
         machine, self.is_wanted = self._machine, is_wanted

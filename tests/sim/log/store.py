@@ -10,6 +10,7 @@ import hiredis
 import msgpack
 
 from dynomite_mp.datastore.position_chain import PositionChain
+from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.operations import RELEASE
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
@@ -127,3 +128,9 @@ class Store:
         is_held = self.keys.get(key) == token and self.keys.delete(key)
         notes = msgpack.packb([b"DEL", key]) + msgpack.packb(1) if is_held else b""
         return b"*2\r\n" + bulk(notes) + number(int(is_held))
+
+
+class SimulatedRedis(RedisStore):
+    def for_any_version(self, write):
+        """The simulator's DUMP is no RDB, and has only one version."""
+        return write if self.is_dump(write) else super().for_any_version(write)

@@ -14,7 +14,6 @@ from functools import lru_cache
 from random import Random
 
 from dynomite_mp.datastore.interface import StoreOptions
-from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.datastore.redis.writes import RedisCommands
 from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.membership.topology import Node, Topology
@@ -27,7 +26,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import ShardMap, datacenter_of, member_of, shards_of
 
 from .disk import MemoryDisk
-from .store import Connection, Store
+from .store import Connection, SimulatedRedis, Store
 
 UNIX_START_US = 1_800_000_000_000_000
 PACKET_BYTES, RETRANSMIT_US = 1400, 200_000
@@ -394,7 +393,7 @@ class Machine:
         return self.disks.setdefault(shard.name, MemoryDisk())
 
     def datastore(self, shard):
-        return RedisStore(shard.name, self.keys_in(shard), StoreOptions(clock_ms=lambda: self.wall_us() // 1000))
+        return SimulatedRedis(shard.name, self.keys_in(shard), StoreOptions(clock_ms=lambda: self.wall_us() // 1000))
 
     def keys_in(self, shard):
         return self.world.keys_in(shard)

@@ -2,20 +2,19 @@
 
 import pytest
 
-from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.protocol.log.entries import KIND, WANTED, WRITES, entry_of
 from tests.kit.operations import Transaction
 from tests.sim.log.datacenters import bursts, call, datacenters, replied, settle_all, settled
 from tests.sim.log.runs import ask, differences, partition, send, started
 from tests.sim.log.scripts import leader_first, stored
+from tests.sim.log.store import SimulatedRedis
 from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
 
 
 @pytest.fixture(params=["one command", "several commands"])
 def both_forms(request, monkeypatch, portable_values):
     if request.param == "several commands":
-        values = RedisStore.values
-        monkeypatch.setattr(RedisStore, "values", lambda own, keys, _, now_ms: values(own, keys, True, now_ms))
+        monkeypatch.delattr(SimulatedRedis, "for_any_version")
     return request.param
 
 
