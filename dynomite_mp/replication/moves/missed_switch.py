@@ -18,6 +18,8 @@ Invariants:
 - if neither the log nor the table of changed keys reaches back to the switch, all values are set aside;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
+- values have another source than writes, so the leader orders them by time. A replica whose log has dropped a write
+  sends its value, and another replica may send that write later;
 - a cache's flush goes to every shard, and keeps the values that were stored after it.
 """
 
@@ -398,7 +400,11 @@ class OldWrites:
     def _read_page(self, shard: Shard, ranges: Ranges) -> None:
         records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(ranges)
         entries: list[UnmergedEntry] = []
+        are_values = False
         for origin, number, operations, present, content in (Saved(*unpack(one)) for one in records):
+            if entries and are_values != (content == Content.VALUES):
+                break
+            are_values = content == Content.VALUES
             if content == Content.RENEWED:
                 if entries:  # the reply to those may name its keys
                     break
@@ -407,5 +413,5 @@ class OldWrites:
             entries += [(origin, number, own, present)] if own and content != Content.RESULTS else []
             self._next += 1
         if entries:
-            source = _origin_of(self._datacenter, self._map.switched_us)
+            source = _origin_of(self._datacenter, self._map.switched_us, *[Content.VALUES.name] * are_values)
             self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries))

@@ -224,6 +224,26 @@ def test_the_writes_from_before_it_learns_the_map_stay(remote):
     assert world.misplaced() == []
 
 
+@pytest.mark.parametrize("is_value_first", [False, True])
+def test_a_write_counts_once_if_another_replica_sends_its_value(is_value_first, monkeypatch):
+    world, copies = changed((2, 1))
+    trimmed, whole = restored = stop(world, "dc2")
+    heal = apart(world, restored)
+    start(restored, copies, with_position=True)
+    world.run(3)
+    assert [ask(whole, "INCR", key, level="DC_QUORUM") for key in ("count", "count", "other")] == [1, 2, 1]
+    world.run(0.5)
+    (log,) = (one.copy.log for one in trimmed.node.replicas.values())
+    log.trim(0, 0, 1)
+    log.compact(False)
+    late, send = whole if is_value_first else trimmed, OldWrites.send
+    with monkeypatch.context() as slow:
+        slow.setattr(OldWrites, "send", lambda own, *given: own._host is not late.host and send(own, *given))
+        heal()
+        assert world.run(10, lambda: b"count" in world.contents(None)["dc1", "r0"])
+    assert settle(world) == expected(changed=b"new") | {b"count": b"2", b"other": b"1"}
+
+
 def without_position(machine, copies, *, keeps_files):
     machine.store.keys = keys = deepcopy(copies[machine][0])
     for key in [key for key in keys.values if key.startswith(RESERVED)]:
