@@ -68,6 +68,7 @@ class MovingLedger(Ledger):
         super().__init__(world)
         self._concurrent = {}  # by list: the facts up to its last concurrent write
         self.outdated = []  # the facts of nodes that had missed a switch
+        self.removed = []  # the facts of nodes that the switch had removed
 
     def excuse_unnamed(self):
         """Call this when dc1 may have lost its log and its table. Both sides have written a key that has failed over
@@ -126,9 +127,12 @@ class MovingLedger(Ledger):
 
     def excuse_unmerged(self):
         """The manual gives up one side of such a list only if a log is missing writes. A catch-up then reports the
-        conflict, or a leader sets the write aside. A write after a missed switch may be set aside too."""
+        conflict, or a leader sets the write aside. A write after a missed switch may be set aside too.
+
+        A full sync from a removed node loses its source, so it keeps only the keys that it has copied."""
         saved = [one for one in self.lost(self.outdated) if one.key in self._world.saved]
-        self.inexact.update(one.key[:3] for one in saved)
+        copied = [one for one in self.removed if one.key in self._world.saved]
+        self.inexact.update(one.key[:3] for one in (*saved, *copied))
         self.excuse(saved.__contains__)
         for key in sorted(self._concurrent.keys() & (self._world.replaced | self._world.saved)):
             self.inexact.add(key[:3])
@@ -209,6 +213,7 @@ class MovingDisaster(Disaster):
             new = self.ledger.facts[count:]
             if machine.address in self._restored and machine not in self.world.members:
                 self.ledger.excuse(lambda fact: fact in new)
+                self.ledger.removed += new
             if (machine.stored.map.generation if machine.stored.map else 0) < self.world.map.generation:
                 self.ledger.outdated += new
             if is_unordered:
@@ -235,7 +240,8 @@ class MovingDisaster(Disaster):
                 if (known := machine.stored.map) and known.generation < current.generation:  # it may restart a copy
                     former = known.layout.ranges_of(machine.stored.id)
                     found = set(filter(machine.keys_in(Shard("", (), former)), found))
-                deleted, given_up = self._kept.get(machine, set()) - found, self._given_up.get(machine, set())
+                deleted = self._kept.get(machine, set()).difference(machine.store.keys.values)
+                given_up = self._given_up.get(machine, set())
                 self._given_up[machine] = given_up - deleted
                 if gone := [key for key in deleted - given_up if any(one(key) for one in owns)]:
                     self.problems.append(f"{machine.member} has deleted keys that the cluster has: {gone}")
