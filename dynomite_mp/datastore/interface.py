@@ -409,6 +409,9 @@ class Datastore(Protocol):
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Give each write of a handed-over entry what Conflicts.merge must know of the entry's later writes."""
 
+    def exceed(self, keys: Sequence[bytes], most_bytes: int) -> Job[bool]:
+        """Whether their values together are known to be larger. It reads no value."""
+
     def for_any_version(self, write: Write) -> Write | None:
         """A value of one write, as one write that all versions of the datastore accept. None: it has no such form."""
 

@@ -103,6 +103,10 @@ class MemcacheStore:
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         return operations
 
+    def exceed(self, keys: Sequence[bytes], most_bytes: int) -> Job[bool]:
+        yield from ()
+        return False
+
     def for_any_version(self, write: Write) -> Write:
         return write
 

@@ -322,6 +322,13 @@ class RedisStore:
         replies = yield from self._transactions.one_by_one(steps, 2)
         return [int(reply[1:]) if reply.startswith(b":") else 0 for reply in replies]
 
+    def exceed(self, keys: Sequence[bytes], most_bytes: int) -> Job[bool]:
+        return (yield from self._size_of(keys)) > most_bytes
+
+    def _size_of(self, keys: Sequence[bytes]) -> Job[int]:
+        """The disk store is not asked, because it would have to load each value into its workbench."""
+        return 0 if self._is_on_disk else sum((yield from self._sizes(keys)))
+
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._about_each(b"EXISTS", keys)
         return [key for key, reply in zip(keys, replies, strict=True) if reply == b":0\r\n"]
@@ -415,9 +422,8 @@ class RedisStore:
     def _measured_dumps(
         self, keys: list[bytes], is_portable: bool, now_ms: int, pieces: Pieces | None
     ) -> Job[list[Write]]:
-        """Every key is measured, because a sample would miss the one value whose DUMP takes seconds. The disk store
-        is not asked, because it would have to load each value into its workbench."""
-        self.reading_bytes = 0 if self._is_on_disk else sum((yield from self._sizes(keys)))
+        """Every key is measured, because a sample would miss the one value whose DUMP takes seconds."""
+        self.reading_bytes = yield from self._size_of(keys)
         try:
             return (yield from self._dumps(keys, is_portable, now_ms, pieces))
         finally:

@@ -8,7 +8,7 @@ with the latest of those writes is asked for its whole value:
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
-    a RENAME from release 0.3.0 (see results.py)      WANTED, to its sender; as needed if it is later and skipped
+    a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)

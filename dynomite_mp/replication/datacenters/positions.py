@@ -11,7 +11,7 @@ Invariant: a vector never claims a write that the datastore is missing, unless a
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
@@ -60,6 +60,9 @@ class Positions:
     def owners(self, key: bytes) -> list[int]:
         """Return the places of the key in the other datacenters."""
         return [place for place, owns in self._owns.items() if owns(key)]
+
+    def are_split(self, keys: Sequence[bytes]) -> bool:
+        return any(len(set(map(owns, keys))) > 1 for owns in self._owns.values())
 
     def flushes_in(self, origins: Mapping[int, int], place: int = 0) -> dict[int, int]:
         """Return the times of the flushes of the shard's keys, or of those that it shares with a place."""

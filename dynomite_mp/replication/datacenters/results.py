@@ -9,13 +9,16 @@ would lose that write. So the leader adds the results to the entry (shipper.resu
 
 The command stays in the entry for the followers, and so that a late SET of its source can follow it.
 
-An overwrite must be one command that every version of the datastore accepts. Several commands would get the later
-concurrent writes between them, and a refused one would leave half of a RENAME. If a result has no such form, the entry
-travels as it is, with all its results as whole values.
+A result travels as an overwrite only if it is one command that every version of the datastore accepts. Several commands
+would get the later concurrent writes between them, and a refused one would leave half of a RENAME. Any other result
+travels as a whole value behind its command.
 
-Invariant: the shipper, the window and the marks read the same writes, those of `as_overwrites`.
+An entry has no results if they are large, or if release 0.3.0 has made it. See Merger.merge_parts for those.
+
+Invariant: no earlier concurrent write is applied on top of a result, however that travels.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
@@ -44,15 +47,19 @@ def is_result(write: Write) -> bool:
     return write[KIND] == SENT_VALUE and write[EXPECTED][:2] in PREFIXES.values()
 
 
-def as_overwrites(datastore: Datastore, entry: Entry) -> Entry:
-    """Return the entry with each result in place of all writes of its key. The results begin its last operation."""
+def as_overwrites(datastore: Datastore, entry: Entry, forms: Iterable[int] = (AS_OVERWRITE, AS_VALUE)) -> Entry:
+    """Return the entry with each result of those forms in place of all writes of its key. The results begin its last
+    operation."""
     last = entry.operations[-1] if entry.operations else None
-    if last is None or not last[WRITES] or not is_result(first := last[WRITES][0]):
+    if last is None or not last[WRITES] or not is_result(last[WRITES][0]):
         return entry
-    if not first[EXPECTED].startswith(PREFIXES[AS_OVERWRITE]):
-        return entry
-    results = {note[KEYS][0]: unpack(note[EXPECTED])[1] for note in filter(is_result, last[WRITES])}
-    unplaced, operations = dict(results), [(*last[:WRITES], last[WRITES][len(results) :], last[SOURCE])]
+    prefixes, results, notes = tuple(PREFIXES[form] for form in forms), {}, []
+    for note in last[WRITES]:
+        if is_result(note) and note[EXPECTED].startswith(prefixes):
+            results[note[KEYS][0]] = unpack(note[EXPECTED])[1]
+        else:
+            notes.append(note)
+    unplaced, operations = dict(results), [(*last[:WRITES], notes, last[SOURCE])]
     for operation in reversed(entry.operations[:-1]):
         kept: list[Write] = []
         for write in operation[WRITES]:

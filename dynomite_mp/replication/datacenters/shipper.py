@@ -4,7 +4,7 @@ The shipper stores nothing. Whenever either side has a new leader, it resumes at
 If the log no longer reaches back that far, or if the receiver is empty, it waits for the receiver's catch-up.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
@@ -54,6 +54,8 @@ from dynomite_mp.replication.log.stream import Pending, Stream
 IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MOST = 256 << 10, 4 << 20
 IN_FLIGHT_REQUESTS: Final = 8192
 PATIENCE_SILENCES: Final = 2
+RESULT_BYTES: Final = 16 << 20
+"""Of the results of one entry. Larger ones would delay its commit for seconds, so each receiver asks for them."""
 EVERYWHERE: Final = 0
 """As the place that needs a value. A checkpoint may have writes that no entry has sent. A receiver that ignored the
 values of the keys that it has written meanwhile would keep only a part of a transaction."""
@@ -219,7 +221,7 @@ class Shipper:
     def _request_for(self, entry: Entry, size_bytes: int) -> Pending | None:
         if not entry.is_sent:
             return None
-        entry = as_overwrites(self._copy.datastore, entry)
+        entry = as_overwrites(self._copy.datastore, entry, [AS_OVERWRITE])
         (writes, lengths), seen = self._writes_of(entry), remote_origins(entry.seen)
         states = (entry.present, entry.absent) if writes else ({}, ())
         ranges = entry.seen if HAS_RANGES in entry.seen else {}
@@ -279,21 +281,28 @@ def sent_value(
     return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0
 
 
-def result_notes(datastore: Datastore, writes: Iterable[Write], now_us: int) -> Job[list[Write]]:
-    """Return the values that those writes have computed; see results.py. Call this right after their transaction."""
-    keys = dict.fromkeys(key for write in writes if len(write[KEYS]) > 1 for key in computed_by(datastore, write))
-    if not keys:
+def result_notes(
+    datastore: Datastore, writes: Iterable[Write], now_us: int, needs_result: Callable[[Write], bool]
+) -> Job[list[Write]]:
+    """Return the values that those writes have computed; see results.py. Call this right after their transaction.
+    `needs_result` tells whether a command gets its result however large that is."""
+    computing = [(one, own) for one in writes if len(one[KEYS]) > 1 and (own := computed_by(datastore, one))]
+    groups = [own for _, own in computing]
+    if not (keys := dict.fromkeys(key for group in groups for key in group)):
+        return []
+    if not any(needs_result(one) for one, _ in computing) and (yield from datastore.exceed([*keys], RESULT_BYTES)):
         return []
     values = by_first_key((yield from datastore.values(keys, False, now_us // 1000)))
     single = {key: write for key, own in values.items() if len(own) == 1 and (write := datastore.for_any_version(*own))}
     if others := [key for key in keys if key not in single]:
         values |= by_first_key((yield from datastore.values(others, True, now_us // 1000)))
     yield from datastore.verify()
+    undivided = {key for group in groups if not all(map(single.__contains__, group)) for key in group}
     is_removal, notes = datastore.conflicts().is_removal, list[Write]()
     for key, own in (values | {key: [write] for key, write in single.items()}).items():
         deadline_ms = None if len(own) == 1 and is_removal(own[0]) else own[0][DEADLINE]
         lifetime = Lifetime.of_result(deadline_ms, now_us)
-        notes.append(sent_value(key, own, AS_VALUE if others else AS_OVERWRITE, {}, lifetime))
+        notes.append(sent_value(key, own, AS_VALUE if key in undivided else AS_OVERWRITE, {}, lifetime))
     return notes
 
 

@@ -11,6 +11,7 @@ Invariants:
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import pairwise
 from typing import Final
 
@@ -23,11 +24,13 @@ from dynomite_mp.protocol.log.entries import (
     OVERWRITE,
     Entry,
     Operation,
+    Write,
     as_kept,
     entry_of,
 )
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
+    AT_EVERY_DATACENTER,
     AT_MAJORITY,
     BLIND,
     MERGE,
@@ -401,9 +404,15 @@ class Batches:
             batch.notes += yield from batch.arrivals.finish(executed, refused)
         elif env.remote and record:
             writes = (write for work in batch.works if not work.is_overwrite for write in work.writes)
-            batch.notes[:0] = yield from result_notes(copy.datastore, writes, batch.started_us)
+            batch.notes[:0] = yield from result_notes(
+                copy.datastore, writes, batch.started_us, partial(self._needs_result, batch)
+            )
         if record:
             self._set_entry(batch, operations, executed, origins)
+
+    def _needs_result(self, batch: Batch, write: Write) -> bool:
+        """Return whether the write must survive the loss of this datacenter, or no receiver can repeat it."""
+        return self._positions.are_split(write[KEYS]) or bool(batch.answers_at(AT_EVERY_DATACENTER))
 
     def _take_results(self, batch: Batch, operations: list[Operation]) -> bool:
         """Fill in the operations. If the requests are clients', also make their answers and return True."""

@@ -36,7 +36,7 @@ from dynomite_mp.protocol.log.entries import (
     unkept,
     unpack,
 )
-from dynomite_mp.replication.datacenters.results import as_overwrites, is_result
+from dynomite_mp.replication.datacenters.results import as_overwrites, computed_by, is_result
 from dynomite_mp.replication.log.checkpointed_overwrites import BLIND_REPLY, checkpointed_in
 from dynomite_mp.replication.log.ports import Change, Changes
 from dynomite_mp.replication.log.rebased_changes import RebasedChanges
@@ -75,7 +75,20 @@ class ChangeTable(RebasedChanges):
         return write[KIND] == OVERWRITE or (rules is not None and rules.replaces(write))
 
     def as_overwrites(self, entry: Entry) -> Entry:
-        return as_overwrites(self._datastore, entry) if self._datastore else entry
+        """Return the entry for the marks. A command such as RENAME is an overwrite there even without its result."""
+        if (datastore := self._datastore) is None:
+            return entry
+
+        def divided(write: Write) -> list[Write]:
+            keys = computed_by(datastore, write) if len(write[KEYS]) > 1 else ()
+            return [(OVERWRITE, 0, (key,), b"", b"", 0) for key in keys] or [write]
+
+        entry = as_overwrites(datastore, entry)
+        operations = [
+            (*one[:WRITES], [part for write in one[WRITES] for part in divided(write)], one[SOURCE])
+            for one in entry.operations
+        ]
+        return entry._replace(operations=operations)
 
     def rows_of(self, page: Sequence[Entry]) -> dict[bytes, Change]:
         """Return the rows of the keys that these entries change. A merged write may be older than the value that it

@@ -131,6 +131,10 @@ class Store:
 
 
 class SimulatedRedis(RedisStore):
+    def exceed(self, keys, most_bytes):
+        """No simulated value reaches the default limit, so only a test with a lower one measures them."""
+        return most_bytes < 16 << 20 and (yield from super().exceed(keys, most_bytes))
+
     def for_any_version(self, write):
         """The simulator's DUMP is no RDB, and has only one version."""
         return write if self.is_dump(write) else super().for_any_version(write)

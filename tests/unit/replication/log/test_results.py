@@ -3,6 +3,8 @@
 import pytest
 
 from dynomite_mp.protocol.log.entries import KIND, WANTED, WRITES, entry_of
+from dynomite_mp.replication.datacenters import shipper
+from dynomite_mp.replication.datacenters.results import is_result
 from tests.kit.operations import Transaction
 from tests.sim.log.datacenters import bursts, call, datacenters, replied, settle_all, settled
 from tests.sim.log.runs import ask, differences, partition, send, started
@@ -16,6 +18,12 @@ def both_forms(request, monkeypatch, portable_values):
     if request.param == "several commands":
         monkeypatch.delattr(SimulatedRedis, "for_any_version")
     return request.param
+
+
+def logged_writes(machines):
+    logs = [replica.copy.log for machine in machines for replica in machine.node.replicas.values()]
+    entries = [entry_of(packed) for log in logs for packed in log.read(log.first)]
+    return [write for entry in entries for operation in entry.operations for write in operation[WRITES]]
 
 
 def unequal():
@@ -48,9 +56,7 @@ def test_the_result_crosses_the_link_once():
     world, (one, *others), old, new = unequal()
     assert (ask(one, "SET", old, "v", "PX", "90000"), ask(one, "RENAME", old, new)) == (b"OK", b"OK")
     settled(world)
-    logs = [replica.copy.log for machine in others for replica in machine.node.replicas.values()]
-    entries = [entry_of(packed) for log in logs for packed in log.read(log.first)]
-    writes = [write for entry in entries for operation in entry.operations for write in operation[WRITES]]
+    writes = logged_writes(others)
     assert writes and WANTED not in [write[KIND] for write in writes]
 
 
@@ -148,3 +154,38 @@ def test_a_rename_of_an_isolated_leader_takes_its_increments_along():
     heal()
     settled(world)
     assert (stored(other, "{k}"), stored(other, "{k}new")) == (b"1", b"100")
+
+
+@pytest.mark.parametrize("fault", ["none", "overflow", "loss"])
+@pytest.mark.parametrize("earlier", ["EXPIRE {k} 900", "SET {k} earlier EX 900"])
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("most_bytes", [0, shipper.RESULT_BYTES], ids=["large", "small"])
+@pytest.mark.usefixtures("both_forms")
+def test_a_result_does_not_get_an_earlier_deadline(count, earlier, fault, most_bytes, monkeypatch):
+    monkeypatch.setattr(shipper, "RESULT_BYTES", most_bytes)
+    world, one, *others = datacenters(count, limits=SHORT_LOG)
+    write(one, "SET {k} old", "SET {k}new new")
+    settled(world)
+    heal = isolate(others[0]) if fault == "overflow" else None
+    write(others[0], earlier)
+    world.run(0.005)
+    write(one, "RENAME {k}new {k}")
+    if heal:
+        overflow(one)
+        heal()
+    world.run(0.1 if most_bytes else 0.5)
+    if fault == "loss":
+        one.kill()
+    world.run(8)
+    assert {(stored(other, "{k}"), other.store.keys.expiries.get(b"{k}")) for other in others} == {(b"new", None)}
+
+
+@pytest.mark.parametrize(("level", "has_result"), [("DC_QUORUM", False), ("DC_EACH_SAFE_QUORUM", True)])
+def test_only_a_write_for_every_datacenter_waits_for_a_large_result(level, has_result, monkeypatch):
+    monkeypatch.setattr(shipper, "RESULT_BYTES", 50)
+    world, one, other = datacenters(2)
+    write(one, f"SET {{k}}new {'x' * 100}")
+    assert call(one, "RENAME", "{k}new", "{k}", level=level) == b"OK"
+    assert any(map(is_result, logged_writes([one]))) == has_result
+    settled(world)
+    assert stored(other, "{k}") == b"x" * 100
