@@ -286,8 +286,8 @@ def result_notes(
 ) -> Job[list[Write]]:
     """Return the values that those writes have computed; see results.py. Call this right after their transaction.
     `needs_result` tells whether a command gets its result however large that is."""
-    computing = [(one, own) for one in writes if len(one[KEYS]) > 1 and (own := computed_by(datastore, one))]
-    groups = [own for _, own in computing]
+    computing = [(one, group) for one in writes if len(one[KEYS]) > 1 and (group := computed_by(datastore, one))]
+    groups = [group for _, group in computing]
     if not (keys := dict.fromkeys(key for group in groups for key in group)):
         return []
     if not any(needs_result(one) for one, _ in computing) and (yield from datastore.exceed([*keys], RESULT_BYTES)):

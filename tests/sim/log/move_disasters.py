@@ -216,7 +216,10 @@ class MovingDisaster(Disaster):
                 self.ledger.removed += new
             if (machine.stored.map.generation if machine.stored.map else 0) < self.world.map.generation:
                 self.ledger.outdated += new
-            if is_unordered:
+            # Another datacenter has a deletion at the time of its reply if it has failed over.
+            witnesses = [one.witness for one in new if one.witness]
+            held = (own for one in witnesses for own in missing if one.holds_in(own.store.keys.values))
+            if any(held) or any(one.datacenter == "dc1" for one in missing):
                 self.ledger.excuse(lambda fact: fact in new and fact.value is None)
 
         old = list(self.ledger.facts)
@@ -224,11 +227,9 @@ class MovingDisaster(Disaster):
         # After a wrong clock, a deletion can lose to a concurrent write, which its datacenter was still missing.
         deleted = [fact for fact in old if fact not in self.ledger.facts] if len(old) > len(self.ledger.facts) else ()
         deleted = deleted if "clock" in self.faults else ()
-        is_unordered = any(not fact.holds_in(one.store.keys.values) for fact in deleted for one in self._owners(fact))
+        owners = ((fact, one) for fact in deleted for one in self.ledger.owners_of(fact.key))
+        missing = [one for fact, one in owners if not fact.holds_in(one.store.keys.values)]
         return request, take_by_map
-
-    def _owners(self, fact):
-        return [one for one in self.ledger.owners_of(fact.key) if one.datacenter == "dc1"]
 
     def _watch(self):
         """No client writes the kept keys. So while the cluster must have them, no owner may delete one."""
