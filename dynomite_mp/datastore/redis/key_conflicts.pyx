@@ -62,7 +62,6 @@ cdef class KeyConflicts:
     cdef bint folds                 # long runs of repeated writes; a hand-over could not recognise the single ones
     cdef bint is_set                # the last overwrite has left a value
     cdef int64_t last, overwritten, expiry_set
-    cdef int64_t computed           # the last command such as RENAME, which has replaced the deadline too
     cdef object deadline            # of the last overwrite or change of the expiry, on any side
     cdef int64_t deadline_set
     cdef int64_t born               # the last write that found no key, on any side
@@ -78,7 +77,7 @@ cdef class KeyConflicts:
     def __init__(self, bint has_partial_ids=True, bint folds=True):
         self.folds = folds
         self.has_partial_ids, self.deadline = has_partial_ids, 0
-        self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = self.computed = NEVER
+        self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
 
     def note_emptied(self):
@@ -113,9 +112,9 @@ cdef class KeyConflicts:
             self.outdate(timestamp, write)
             return
         self.last = timestamp if timestamp > self.last else self.last
+        if kind == RELOAD and not self.has_fork:    # between datacenters, the result of a RENAME is an overwrite
+            kind, write = OVERWRITE, (OVERWRITE, write[DATABASE], write[KEYS], request(b"RESTORE"), b"", 0)
         self.note_life(timestamp, write)
-        if kind == RELOAD and not self.has_fork:
-            self.computed = max(self.computed, timestamp)
         if kind == RELOAD and self.has_fork and timestamp >= self.deadline_set:     # RENAME replaces the deadline too
             self.deadline, self.deadline_set, self.expiry_set = 0, timestamp, timestamp
         if kind == OVERWRITE:
@@ -276,7 +275,7 @@ cdef class KeyConflicts:
         return [write]
 
     cdef list expiry_changed(self, int64_t timestamp, tuple write, deadline, int64_t now_ms):
-        if max(self.expiry_set, self.computed) > timestamp:
+        if self.expiry_set > timestamp:
             return []
         is_concurrent = self.deadline_set in (self.overwritten, self.expiry_set)
         if self.has_fork and self.born >= self.deadline * 1000:     # that deadline was of an earlier value

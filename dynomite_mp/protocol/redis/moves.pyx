@@ -3,11 +3,13 @@
     RPOPLPUSH a b          $1 x        LPUSH b x    RPOP a
     LMOVE a b LEFT RIGHT   $1 x        RPUSH b x    LPOP a
     SMOVE a b x            :1          SADD b x     SREM a x
+    SMOVE a a x            :1          SADD a x
 
 On another replica the source key may hold a different element at that moment, and the destination must not get that
-one. Between the two requests the element is in both keys, never in neither.
+one. Between the two requests the element is in both keys, never in neither. So a list that is rotated never becomes
+empty, and keeps its deadline.
 
-protocol.redis.effects handles all other commands, and moves whose source and destination are the same key.
+protocol.redis.effects handles all other commands.
 """
 
 from libc.string cimport memchr, memcmp, memset
@@ -48,11 +50,14 @@ cdef int moves_apart(const CommandRow* row, const char* p, const RequestScan* s,
     walk_args(&w, p, s)
     while count < 5 and walk_next(&w, &args[count]):
         count += 1
-    if args[1].len == args[2].len and memcmp(p + args[1].off, p + args[2].off, args[1].len) == 0:
-        return EFFECT_SAME
     if row.id == SMOVE:
         if n < 2 or reply[1] != c"1":
             return EFFECT_NOTHING
+        if args[1].len == args[2].len and memcmp(p + args[1].off, p + args[2].off, args[1].len) == 0:
+            if (put_array(out, 3) < 0 or put_word(out, b"SADD") < 0 or put_arg(out, p, &args[1]) < 0
+                    or put_arg(out, p, &args[3]) < 0):
+                return EFFECT_FAILED
+            return EFFECT_WRITTEN
         return put_both(b"SREM", b"SADD", p, &args[1], &args[2], p + args[3].off, args[3].len, True, out)
     element = <const char*>memchr(reply, c"\n", n)
     if n < 4 or reply[0] != c"$" or reply[1] == c"-" or element == NULL:

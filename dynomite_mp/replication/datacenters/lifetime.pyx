@@ -12,7 +12,7 @@ from libc.stdint cimport int64_t
 
 from dynomite_mp.datastore.interface import EXPIRY
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, REPLAY, remembered,
+    CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, remembered,
 )
 
 cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
@@ -83,6 +83,8 @@ cdef class Lifetime:
     cdef int note(self, tuple logged, int64_t clock, int64_t now, kind_of) except -1:
         cdef bint is_applied = logged[KIND] != CANCELLED
         cdef tuple write = logged if is_applied else remembered(logged)
+        if write[KIND] == RELOAD:       # a command such as RENAME; its result tells its deadline when it is sent
+            write = (OVERWRITE, *write[1:])
         kind = write[KIND]
         cdef bint is_change = kind == OVERWRITE or write[DEADLINE] > 0 or (kind == MODIFY and kind_of(write) == EXPIRY)
         if not is_applied and logged[DEADLINE] and (is_change or kind == EXPECT):

@@ -30,9 +30,10 @@ def test_an_empty_element_is_one() -> None:
     assert moved(words("RPOPLPUSH a b"), b"$0\r\n\r\n") == request("LPUSH", "b", "") + words("RPOP a")
 
 
-def test_a_list_that_is_turned_has_one_key() -> None:
-    assert moved(words("LMOVE a a LEFT RIGHT"), b"$1\r\nx\r\n") is None
-
-
 def test_other_commands_are_not_meant() -> None:
     assert moved(words("LPUSH a b"), b":1\r\n") is None
+
+
+def test_a_move_within_one_key_never_empties_it():
+    assert moved(words("LMOVE a a LEFT RIGHT"), b"$1\r\nx\r\n") == words("RPUSH a x") + words("LPOP a")
+    assert moved(words("SMOVE a a x"), b":1\r\n") == words("SADD a x")

@@ -8,7 +8,7 @@ import pytest
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.runs import FAULTS, partition, send
 from tests.sim.log.scripts import stored
-from tests.unit.replication.log.test_catch_up import isolate, write
+from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, overflow, write
 
 pytestmark = pytest.mark.usefixtures("both_kinds_of_entries")
 
@@ -98,3 +98,49 @@ def test_the_survivors_become_equal_if_a_datacenter_is_lost_during_a_conflict(se
     lost.kill()
     world.run(8)
     assert [key for key in keys if stored(one, key) != stored(other, key)] == []
+
+
+@pytest.mark.parametrize(
+    "earlier", [["SET {k} lock PX 1000"], ["PEXPIRE {k} 1000", "APPEND {k} x"]], ids=["set", "expire"]
+)
+@pytest.mark.parametrize("overflows", [False, True])
+def test_an_earlier_write_that_has_expired_does_not_delete_a_result(earlier, overflows):
+    world, one, other = datacenters(2, limits=SHORT_LOG)
+    write(one, "SET {k} old", "SET {k}new new")
+    settled(world)
+    heal = isolate(other)
+    write(other, *earlier)
+    world.run(0.1)
+    write(one, "RENAME {k}new {k}")
+    world.run(2)
+    overflow(*[other] * overflows)
+    heal()
+    settled(world)
+    assert stored(one, "{k}") == stored(other, "{k}") == b"new"
+
+
+def test_a_later_write_survives_while_the_writer_of_a_rename_is_down():
+    world, one, other, third = datacenters(3)
+    write(one, "SET {k} old", "SET {k}new new")
+    settled(world)
+    heal = isolate(other)
+    write(one, "RENAME {k}new {k}")
+    world.run(0.1)
+    write(other, "APPEND {k} +")
+    world.run(2)
+    restart = FAULTS["kill"](world, one)
+    heal()
+    world.run(5)
+    restart()
+    settled(world)
+    assert stored(third, "{k}").endswith(b"+")
+
+
+def test_a_rotation_keeps_a_concurrent_push():
+    world, one, other = datacenters(2)
+    write(one, "RPUSH k a b")
+    settled(world)
+    write(other, "RPUSH k job")
+    write(one, "RPOPLPUSH k k")
+    settled(world)
+    assert sorted(stored(one, "k")) == [b"a", b"b", b"job"]
