@@ -133,6 +133,15 @@ def test_places_that_both_datacenters_add_are_all_kept(clients, options):
     wait_for(lambda: in_both(clients, "ZCARD", key) == [4, 4], 10, "all places")
 
 
+def test_a_rotation_of_a_list_keeps_its_deadline_and_a_concurrent_push(cluster, clients):
+    one, other = clients
+    assert (one.call("RPUSH", "ring", "a"), one.call("EXPIRE", "ring", 900)) == (1, 1)
+    wait_for(lambda: other.call("TTL", "ring") > 0, 10, "the list")
+    assert (other.call("RPUSH", "ring", "job"), one.call("LMOVE", "ring", "ring", "LEFT", "RIGHT")) == (2, b"a")
+    cluster.wait_equal()
+    assert sorted(other.call("LRANGE", "ring", 0, -1)) == [b"a", b"job"] and other.call("TTL", "ring") > 0
+
+
 def test_a_renamed_key_and_a_stored_result_reach_the_other_datacenter(cluster, clients):
     one, other = clients
     assert (one.call("ZADD", "old", 1, "a"), one.call("RENAME", "old", "new")) == (1, b"OK")

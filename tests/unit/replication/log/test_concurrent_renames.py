@@ -134,13 +134,3 @@ def test_a_later_write_survives_while_the_writer_of_a_rename_is_down():
     restart()
     settled(world)
     assert stored(third, "{k}").endswith(b"+")
-
-
-def test_a_rotation_keeps_a_concurrent_push():
-    world, one, other = datacenters(2)
-    write(one, "RPUSH k a b")
-    settled(world)
-    write(other, "RPUSH k job")
-    write(one, "RPOPLPUSH k k")
-    settled(world)
-    assert sorted(stored(one, "k")) == [b"a", b"b", b"job"]
