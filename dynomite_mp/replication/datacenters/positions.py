@@ -14,7 +14,17 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import FIRST_SEQ, RESET, SEQ_BITS, Entry, entry_of
+from dynomite_mp.protocol.log.entries import (
+    FIRST_SEQ,
+    FROM_REMOTE,
+    FROM_REMOTE_VALUE,
+    RESET,
+    SEQ_BITS,
+    SOURCE,
+    WRITES,
+    Entry,
+    entry_of,
+)
 from dynomite_mp.replication.datacenters.deadlines import own_offset
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Mark, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
@@ -250,8 +260,15 @@ class Positions:
         if self._floor_key != (after, self.origin):
             row = log.changes.get([FLOOR_KEY]).get(FLOOR_KEY) if after + 1 < log.first else None
             seen = Marks.unpacked(row.marks).contains if row and after else self._seen_at(after)
-            self._floor_key, self._floor = (after, self.origin), self._with_own(seen, self._written(seen, after))
+            # A table that has overflowed begins behind an entry of the log. `seen` is then that entry's own vector.
+            number = log.number_of(after) if self._has_own_writes(after) else self._written(seen, after)
+            self._floor_key, self._floor = (after, self.origin), self._with_own(seen, number)
         return self._floor
+
+    def _has_own_writes(self, seq: int) -> bool:
+        entry = self._entry(seq) if seq >= self._copy.log.first else None
+        operations = entry.operations if entry else ()
+        return any(one[WRITES] and one[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in operations)
 
     @property
     def has_lost_marks(self) -> bool:

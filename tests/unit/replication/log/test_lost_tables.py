@@ -81,3 +81,16 @@ def test_a_value_that_waits_for_a_skipped_write_does_not_undo_it_at_the_writer(i
         del shipper.ship
     settled(world)
     assert stored(other, "{a}new") == b"v"
+
+
+def test_the_floor_has_the_last_write_that_an_overflowed_table_has_lost():
+    world = started(0, 1, remote=[(1, 1)], delay_ms=10)
+    writer, other = world.machines.values()
+    settled(world)
+    other.kill()
+    write(writer, "INCR earlier", "INCR count")
+    exchange = leader(writer).exchange
+    log, (shipper,) = exchange._copy.log, exchange.shippers
+    log.index(log.last)
+    log.changes.reset(log.last)  # as at an overflow
+    assert exchange._positions.floor(shipper.remote.place)[exchange.origin] == log.number_of(log.last)
