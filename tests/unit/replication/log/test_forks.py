@@ -26,7 +26,7 @@ def copy_of(machine):
 
 
 def start_new_history(one, copy, holder):
-    """Start a killed machine from the copy while the holder of its lost writes is cut off. Return what ends the cut."""
+    """Start a killed machine from the copy while the holder of its lost writes is partitioned. Return `heal`."""
     world = one.world
     heal = isolate(holder)
     one.store.keys, one.disks = copy
