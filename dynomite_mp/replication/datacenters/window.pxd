@@ -12,10 +12,13 @@ cdef class Item:
     cdef bytes key
     cdef int64_t origin, number
     cdef readonly int64_t clock, time       # see write_times.py
-    cdef readonly tuple write
+    cdef tuple shared               # its write, but the field EXPECTED may be that of another Item
+    cdef object expected
     cdef str label                  # see Conflicts.label; None: it is concurrent with no entry, or is no client's write
     cdef readonly bint is_write     # False for a part of a whole value
 
+    cdef tuple as_write(self)
+    cdef int share(self, Item other) except -1
     cdef bint is_unseen(self, int64_t origin, dict seen) except -1
 
 

@@ -50,14 +50,37 @@ cdef frozenset UNLABELLED = frozenset({EXPECT, REPLAY, CHECKPOINT, CANCELLED, SE
 cdef class Item:
     """One write of one key."""
 
+    @property
+    def write(self):
+        return self.as_write()
+
+    cdef tuple as_write(self):
+        cdef tuple write = self.shared
+        if write[EXPECTED] is self.expected:
+            return write
+        return write[KIND], write[DATABASE], write[KEYS], write[COMMAND], self.expected, write[DEADLINE]
+
+    cdef int share(self, Item other) except -1:
+        """Use the other item's objects. The increments of a counter differ only in their replies, and a write is far
+        larger than an Item."""
+        cdef tuple own = self.shared, write = other.shared
+        self.key = other.key
+        self.label = other.label if self.label == other.label else self.label
+        self.expected = other.expected if self.expected == other.expected else self.expected
+        if own[COMMAND] != write[COMMAND] or not own[COMMAND]:      # sharing a note would keep an old value in memory
+            return 0
+        if own[:COMMAND] == write[:COMMAND] and own[DEADLINE] == write[DEADLINE]:
+            self.shared = write
+        return 0
+
     cdef bint is_unseen(self, int64_t origin, dict seen) except -1:
         return self.origin != origin and (seen is None or self.number > seen.get(self.origin, 0))
 
 
 cdef Item new_item(int64_t seq, bytes key, int64_t origin, int64_t number, int64_t clock, tuple write):
     cdef Item item = Item.__new__(Item)
-    item.seq, item.key, item.origin, item.number, item.clock, item.write = seq, key, origin, number, clock, write
-    item.is_write, item.time = True, clock
+    item.seq, item.key, item.origin, item.number, item.clock, item.shared = seq, key, origin, number, clock, write
+    item.expected, item.is_write, item.time = write[EXPECTED], True, clock
     return item
 
 
@@ -114,20 +137,20 @@ cdef class KeyWindow:
         cdef Item item, last
         while found.read < len(self.all) and found.read - first < most:
             item = self.all[found.read]
-            kind = item.write[KIND]
+            kind = item.shared[KIND]
             if item.label is None and kind == CANCELLED:
-                is_reminder = item.write[EXPECTED].startswith(REMINDER)
+                is_reminder = item.expected.startswith(REMINDER)
                 is_seen = not item.is_unseen(origin, found.seen) if is_reminder else item.origin == origin
-                found.conflicts.note(item.time, item.write, is_seen)
+                found.conflicts.note(item.time, item.as_write(), is_seen)
             elif item.label is not None and item.is_unseen(origin, found.seen):
-                found.conflicts.note(item.time, item.write, False)
+                found.conflicts.note(item.time, item.as_write(), False)
                 found.noted.append(item)
                 found.has_late |= item.time != item.clock
                 last = found.latest.get(item.label)
                 if last is None or is_later(item, last.clock, last.origin):
                     found.latest[item.label] = item
             elif (kind == OVERWRITE and (item.is_write or not found.latest)) or (kind == MODIFY and item.is_write):
-                found.conflicts.outdate(item.time, item.write)      # a whole value replaces the earlier deadline too
+                found.conflicts.outdate(item.time, item.as_write())   # a whole value replaces the earlier deadline too
                 if kind == OVERWRITE and item.is_write:
                     found.seen_time = max(found.seen_time, item.time)
             found.read += 1
@@ -148,9 +171,9 @@ cdef class KeyWindow:
         cdef list found = []
         last = None
         for item in self.items:
-            write = remembered(item.write)
+            write = remembered(noted := item.as_write())
             if item.is_unseen(origin, seen) and (
-                    item.label is not None or (write is not item.write and write[COMMAND])):
+                    item.label is not None or (write is not noted and write[COMMAND])):
                 own = item.origin, item.number, write[COMMAND]
                 if own != last or item.label is None:       # a write that had an effect follows its reminder
                     found.append(new_item(item.seq, item.key, item.origin, item.number, item.clock, write))
@@ -177,8 +200,8 @@ cdef class KeyWindow:
         cdef Item item
         cdef list found = []
         for item in self.items:
-            if item.origin == own and item.number > seen and item.write[KIND] == WANTED:
-                found.append(unpack(item.write[EXPECTED])[:WANTED_LIFETIME])
+            if item.origin == own and item.number > seen and item.shared[KIND] == WANTED:
+                found.append(unpack(item.expected)[:WANTED_LIFETIME])
         return found
 
     def awaits_value(self, int64_t seen):
@@ -386,15 +409,15 @@ cdef class Window:
         return writes
 
     cdef KeyWindow note_own(self, Item item):
-        kind = item.write[KIND]
-        item.label = "" if kind == REPLAY else self.label_of(item.write)
+        kind = item.shared[KIND]
+        item.label = "" if kind == REPLAY else self.label_of(item.as_write())
         cdef KeyWindow window = self.add(item)
         if item.label is not None:
             window.skipped = None
         if kind == SENT_VALUE or kind == CHECKPOINT:
             note_value(window, item)
         elif kind == WANTED:
-            request = unpack(item.write[EXPECTED])
+            request = unpack(item.expected)
             window.wanted, window.asked = item.number, request[WANTED_PLACE]
             window.was_needed = request[WANTED_IS_NEEDED]
         return window
@@ -402,7 +425,7 @@ cdef class Window:
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
         """Add a merged write to its key's window. Return None if the key is not in the window."""
         cdef KeyWindow window
-        kind = item.write[KIND]
+        kind = item.shared[KIND]
         if is_value and self.has_third and kind != REPLAY:
             item.is_write = False
             window = self.add(item)
@@ -410,7 +433,7 @@ cdef class Window:
             window.contains = unpack(reply)[VALUE_CONTAINS]
             return window
         if not is_value and (self.has_third or kind == CANCELLED):
-            item.label = self.label_of(item.write)
+            item.label = self.label_of(item.as_write())
             return self.add(item)
         window = self.keys.get(item.key)
         if window is not None and is_value:
@@ -429,14 +452,12 @@ cdef class Window:
         if window is None:
             window = self.keys[item.key] = KeyWindow.__new__(KeyWindow)
         cdef Item last = window.all[len(window.all) - 1] if window.all else None
-        if last is not None:        # a counter's history is mostly one write, which is far larger than an Item
-            item.key = last.key
-            item.write = last.write if item.write == last.write else item.write
-            item.label = last.label if item.label == last.label else item.label
+        if last is not None:
+            item.share(last)
         # A write has no cycles, and after a long partition the collector would take seconds to find that out.
-        PyObject_GC_UnTrack(<PyObject*>item.write)
-        if type(item.write[KEYS]) is tuple:
-            PyObject_GC_UnTrack(<PyObject*>item.write[KEYS])
+        PyObject_GC_UnTrack(<PyObject*>item.shared)
+        if type(item.shared[KEYS]) is tuple:
+            PyObject_GC_UnTrack(<PyObject*>item.shared[KEYS])
         window.all.append(item)
         if item.label is not None:
             window.labels[item.label] = window.labels.get(item.label, 0) + 1
@@ -472,7 +493,7 @@ cdef class Window:
 
 
 cdef Py_ssize_t size_of(Item item) except -1:
-    return ITEM_BYTES + len(item.write[COMMAND]) + len(item.write[EXPECTED])
+    return ITEM_BYTES + len(item.shared[COMMAND]) + len(item.expected)
 
 
 cdef void note_value(KeyWindow window, Item value) noexcept:

@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECTED
 from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.window import Window
@@ -134,6 +135,20 @@ def test_a_counter_drops_the_history_again_that_a_page_has_needed():
     assert len(items) == 100
     window.load(b"n", 1 << 20, window.accumulation_of(items[-1].write))
     assert len(window.keys[b"n"].items) < 40
+
+
+def test_the_increments_of_a_counter_share_their_command_and_keep_their_replies():
+    _, one, other = datacenters(2)
+    isolate(other)
+    write(one, *["INCR n"] * 20, "INCRBY n 5")
+    copy = leader(one)._copy
+    window = Window(copy, False, copy.log.first - 1)
+    for entry in (entry for page in copy.log.pages(0) for entry in page):
+        window.note(leader(one).exchange.origin, entry)
+    writes = [item.write for item in window.keys[b"n"].items]
+    assert [one[EXPECTED] for one in writes] == [b":%d\r\n" % number for number in (*range(1, 21), 25)]
+    assert len({id(one[COMMAND]) for one in writes[1:-1]}) == 1
+    assert b"INCRBY" in writes[-1][COMMAND]
 
 
 def test_a_long_run_of_increments_is_repeated_as_their_sum(monkeypatch):
