@@ -46,7 +46,8 @@ class Environment:
         self.irreplaceable: set[str] = set()
         """The shards that only this node can lead. While there is one, it trusts its clock against any majority."""
         self.is_unlisted = False
-        """Nodes with keys do not list this one, so they send it no status."""
+        """Nodes with keys do not list this one, so they send it no status. It is then no isolated leader, because a
+        node that begins to list it would find no keys there."""
         self.clock_jumps = 0
         self.stepped_back_from_ms = 0
         """What the wall clock showed when it was last set back."""

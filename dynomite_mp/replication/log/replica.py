@@ -759,6 +759,8 @@ class Replica(Jobs):
         if role.is_elected and is_alone and awaited(self.shard, statuses, self.copy.ballot.decision):
             log.warning("shard %s: this leader has lost its majority", self.shard.name)
             return False
+        if not role.is_elected and self._env.is_unlisted:
+            return False
         if not role.is_elected and not statuses[me].unmerged:  # one isolated leader for each side of a partition
             rivals = (one for one, own in statuses.items() if own.role is Role.ISOLATED_LEADER or own.leader)
             if max(rivals, key=lambda one: (bool(statuses[one].leader), self._rank(one, statuses))) != me:
@@ -884,7 +886,7 @@ class Replica(Jobs):
             # A connected replica may have keys. It sends no status until gossip has given this node its place.
             if (has_old_keys or any(peer.is_linked for peer in absent)) and all(map(is_new, statuses.values())):
                 return  # an empty replica would serve as if those keys did not exist
-            if isolated_leader(self.shard, statuses, is_cache=limits.is_cache) == me:
+            if isolated_leader(self.shard, statuses, is_cache=limits.is_cache) == me and not self._env.is_unlisted:
                 log.warning("shard %s: no leader can be elected; this node serves DC_ONE by itself", self.shard.name)
                 term = isolated_term(self._host.nonce())
                 self.copy.log.drop_detached()

@@ -7,6 +7,7 @@ import pytest
 from dynomite_mp.workers.cluster_view import read_stored
 from tests.kit import rdb_values
 from tests.kit.admin_port import get
+from tests.kit.cluster import contents
 from tests.kit.nodes import seed_line, wait_for
 from tests.kit.scenarios.moves import PATIENT, Refused, address, begin, change, fill, is_ready, order, read, started
 
@@ -72,6 +73,28 @@ def test_a_node_that_is_added_to_the_seeds_never_answers_without_the_keys(nodes,
     with new.connect(60) as client:
         replies = wait_for(lambda: isinstance(got := client.call("mget", *values), list) and got, 60)
     assert replies == list(values.values())
+
+
+@pytest.mark.slow
+def test_a_rack_that_is_added_to_the_seeds_hides_no_keys_during_the_rolling_restart(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 2}}, datastore_persistence="aof_everysec")
+    values = fill(first, 20)
+    wait_for(lambda: has_stored_tokens(first) and has_stored_tokens(second), 30)
+    new = nodes.start(**PATIENT, datacenter="dc1", rack="r2", tokens="0", dyn_seeds=[*map(seed_line, (first, second))])
+    wait_for(lambda: refuses(new), 30)
+    seconds_keys = list(contents(second))
+    for node in first, second:
+        node.conf["dyn_seeds"] = [*node.conf["dyn_seeds"], seed_line(new)]
+    first.conf["timeout"] = 1000  # so long a request waits for a leader
+    first.restart()
+    second.stop()
+    wait_for(lambda: "closed by the peer" in new.log().partition(f"peer {address(second)}:")[2], 30)
+    assert isinstance(first.call("get", seconds_keys[0]), Exception)
+    second.start()
+    for node in first, second, new:
+        with node.connect(60) as client:
+            replies = wait_for(lambda client=client: isinstance(got := client.call("mget", *values), list) and got, 60)
+        assert replies == list(values.values())
 
 
 @pytest.mark.slow
