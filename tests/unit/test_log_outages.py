@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+from tests.sim.log import overflows
 from tests.sim.log.mutants import DATACENTER_MUTANTS
 from tests.sim.log.outages import OverlappingOutage, problems_of
 
@@ -51,6 +52,11 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
         runs = ((seed, problems_of(seed, *plan)) for seed in range(MUTANT_SEEDS))
         caught = next((seed for seed, problems in runs if problems and not problems[0].startswith("Traceback")), None)
     assert caught is not None and not problems_of(caught, *plan)
+
+
+@pytest.mark.parametrize("seed", [7, *(pytest.param(one, marks=pytest.mark.slow) for one in range(50, 60))])
+def test_keys_that_one_side_writes_during_overflows_and_catch_ups_end_exact(seed):
+    assert not (problems := overflows.problems_of(seed)), "\n".join(problems)
 
 
 def test_a_value_that_a_fill_has_sent_and_then_replaced_is_sent_again():

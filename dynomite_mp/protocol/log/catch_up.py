@@ -20,7 +20,7 @@ class RemoteFetch(NamedTuple):
     have: dict[int, int]
     """Keys count as changed if they have a write that this vector is missing."""
     keys: Sequence[bytes] = ()
-    """In place of a scan: those of them that do not exist are wanted."""
+    """In place of a scan: those of them that are missing or changed are wanted. The cursor is an index into them."""
     is_credit: bool = False
     """It only raises `until`."""
     is_portable: bool = False

@@ -394,9 +394,8 @@ class CatchUp:
             self._round.plan(is_full=self._round.is_full)
 
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
-        shipper, (_, term) = own.sources[0]
-        have, number = joined(self._positions.now(shipper.remote.place), own.logged or {}), self._env.host.nonce()
-        have |= {origin: min(fork, have.get(origin, 0)) for origin, fork in self.forks.items()}
+        _, term = own.sources[0].target
+        have, number = own.vector_for(keys, self._positions, self.forks), self._env.host.nonce()
         cursor, which = 0 if keys else own.cursor, own.passes[0].which
         fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
         own.fetch = fetch._replace(is_portable=own.is_portable)

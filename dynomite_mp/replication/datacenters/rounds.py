@@ -12,7 +12,7 @@ from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, R
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
-from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.marks import Seen, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -104,6 +104,12 @@ class Round:
             if not self.cursor:
                 self.passes.popleft()
         return keys
+
+    def vector_for(self, keys: Sequence[bytes], positions: Positions, forks: Seen) -> Seen:
+        """Return RemoteFetch.have. A question about the shard's keys has the vector at which the scan began."""
+        place = self.sources[0].shipper.remote.place
+        have = self.results[place] if keys else joined(positions.now(place), self.logged or {})
+        return have | {origin: min(fork, have.get(origin, 0)) for origin, fork in forks.items()}
 
     def conclude(self, name: str, by_place: dict[int, Shipper]) -> None:
         """Report its end. If it has deferred keys, move its source behind the others instead."""

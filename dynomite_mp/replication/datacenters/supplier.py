@@ -2,9 +2,14 @@
 
 A page is read at the end of the leader's log, and is sent when that entry is committed. The cursor travels with the
 pages, so the source keeps nothing that a lost message could spoil.
+
+Invariant: a copy of all keys leaves no stale key at the receiver. The scan lists each key that exists throughout. The
+receiver then asks about its own keys, and gets each one that is missing or may have been created behind the scan. The
+pass over the changed keys cannot stand in for that, because the table can overflow first.
 """
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from dynomite_mp.datastore.interface import Job
@@ -12,7 +17,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteValues
 from dynomite_mp.replication.copy import Cursor
 from dynomite_mp.replication.datacenters.homes import moves_in
-from dynomite_mp.replication.datacenters.marks import Marks, joined
+from dynomite_mp.replication.datacenters.marks import Marks, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import by_first_key
@@ -114,7 +119,7 @@ class Supplier:
         while True:
             cursor, found = yield from self._keys(scan)
             keys = list(filter(owns, found))
-            may_shrink = len(keys) > 1 and scan.page_keys > 1 and not scan.fetch.keys
+            may_shrink = len(keys) > 1 and scan.page_keys > 1
             count = (yield from self._copy.datastore.fitting(keys, PAGE_BYTES_MOST)) if may_shrink else len(keys)
             if count == len(keys):
                 return cursor, {key: found[key] for key in keys}
@@ -127,15 +132,29 @@ class Supplier:
             rows = self._copy.log.changes.page(cursor if isinstance(cursor, bytes) else b"", scan.page_keys)
             stored = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
             marked = ((key, positions.restrict(fetch.place, marks)) for key, marks in stored)
-            have = fetch.have
-            found = {key: one for key, one in marked if one.unseen(have) or one.unseen_value(have) or one.request}
+            found = {key: one for key, one in marked if _is_changed(one, fetch) or one.request}
             return max(rows) + b"\0" if len(rows) == scan.page_keys else None, found
+        assert isinstance(cursor, int)
         if fetch.keys:
-            after, keys = 0, (yield from self._copy.datastore.missing(fetch.keys))
+            after, keys = yield from self._asked_keys(fetch, cursor, scan.page_keys)
         else:
-            assert isinstance(cursor, int)
             after, keys = yield from self._copy.datastore.scan(cursor, scan.page_keys)
         if keys and fetch.which == Keys.EXPIRING:
             keys = yield from self._copy.datastore.expiring(keys, UNLIMITED)
         known = positions.marks_of(keys)
         return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}
+
+    def _asked_keys(self, fetch: RemoteFetch, first: int, values_most: int) -> Job[tuple[int, Sequence[bytes]]]:
+        """Return the index at which the next page begins, or 0, and the asked keys that the scan may have missed."""
+        positions, asked = self._positions, fetch.keys[first:]
+        missing, written = set((yield from self._copy.datastore.missing(asked))), set(asked)
+        if covers(fetch.have, positions.floor(fetch.place)):
+            marked = positions.marks_of(asked).items()
+            written = {key for key, marks in marked if _is_changed(positions.restrict(fetch.place, marks), fetch)}
+        existing = [at for at, key in enumerate(asked) if key in written and key not in missing]
+        end = existing[values_most] if len(existing) > values_most else None
+        return first + end if end else 0, [key for key in asked[:end] if key in missing or key in written]
+
+
+def _is_changed(marks: Marks, fetch: RemoteFetch) -> bool:
+    return bool(marks.unseen(fetch.have) or marks.unseen_value(fetch.have))

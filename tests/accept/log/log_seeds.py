@@ -19,6 +19,7 @@ from tests.sim.log import (
     merge_matrix,
     mixed_levels,
     outages,
+    overflows,
     power_cuts,
     wrong_clocks,
 )
@@ -53,6 +54,7 @@ WIDE = {
     "merge_matrix": merge_matrix.problems_of,
     "mixed_levels": mixed_levels.problems_of,
     "outages": outages.problems_of,
+    "overflows": overflows.problems_of,
     "power_cuts": power_cuts.problems_of,
     "wrong_clocks": wrong_clocks.problems_of,
 }

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from tests.sim.log.datacenters import settled
@@ -94,3 +95,39 @@ def test_the_floor_has_the_last_write_that_an_overflowed_table_has_lost():
     log.index(log.last)
     log.changes.reset(log.last)  # as at an overflow
     assert exchange._positions.floor(shipper.remote.place)[exchange.origin] == log.number_of(log.last)
+
+
+def lose_table(machine, *, is_trimmed):
+    log = leader(machine)._copy.log
+    log.index(log.last)
+    log.changes.reset(log.last)  # as at an overflow
+    if is_trimmed:
+        log.trim(log.last + 1, 0, 1)
+
+
+@pytest.mark.parametrize("page_keys", [2, 512])
+@pytest.mark.parametrize("is_lost_early", [True, False], ids=["before the receiver asks", "after it has asked"])
+def test_a_deleted_key_that_is_created_again_behind_the_scan_replaces_the_stale_one(
+    monkeypatch, is_lost_early, page_keys
+):
+    monkeypatch.setattr(supplier, "PAGE_KEYS_FIRST", page_keys)
+    world = started(0, 1, remote=[(1, 1)], delay_ms=40)
+    source, other = world.machines.values()
+    names = range(5)
+    write(source, *(text for n in names for text in (f"SET c{n} 1000", f"RPUSH l{n} old", f"SET gone{n} v")))
+    write(source, "SET kept v")
+    settled(world)
+    heal = isolate(other)
+    write(source, *(f"DEL c{n} l{n} gone{n}" for n in names), "SET filler v")
+    lose_table(source, is_trimmed=True)
+    catch_up = leader(other).exchange.catch_up
+    heal()
+    assert world.run(3, lambda: catch_up._round and catch_up._round.passes and catch_up._round.passes[0].is_own)
+    write(source, *(text for n in names for text in (f"INCR c{n}", f"RPUSH l{n} new")))
+    assert is_lost_early or world.run(3, lambda: not catch_up._round.passes[0].is_own)
+    lose_table(source, is_trimmed=False)
+    settled(world)
+    for machine in (source, other):
+        found = [[stored(machine, f"{name}{n}") for name in ("c", "l", "gone")] for n in names]
+        assert found == [[b"1", [b"new"], None]] * len(names)
+        assert stored(machine, "kept") == b"v"
