@@ -28,7 +28,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, FlushRules, Job, TimedWrite
+from dynomite_mp.datastore.interface import FlushRules, Job
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
@@ -45,16 +45,14 @@ from dynomite_mp.protocol.log.entries import (
     MODIFY,
     OVERWRITE,
     RELOAD,
-    REPLAY,
     SENT_VALUE,
     WANTED,
     Write,
-    remembered,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters import rollbacks
+from dynomite_mp.replication.datacenters import repeats, rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead, judge
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
@@ -72,14 +70,13 @@ from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, A
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
-from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
+from dynomite_mp.replication.datacenters.window import KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
 
 OFFERED_BYTES: Final = 4096
-OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
 WRITES_READ_PER_PAUSE: Final = 5000
 
 SentValue = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
@@ -261,7 +258,8 @@ class Arrivals:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
-            taken = self._repeated(list(writes), self._folded(verdict.repeats)) if verdict.repeats else writes
+            own = repeats.folded(self._datastore, verdict.repeats)
+            taken = repeats.repeated(self._datastore, list(writes), own, self._merger.now_ms) if own else writes
             taken = [rules.deletion(key)] if rules and verdict.deletes else taken
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
@@ -381,13 +379,13 @@ class Arrivals:
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
-        standing = self._standing(window, unseen, theirs) if unseen and not wins else []
+        standing = repeats.standing(self._datastore, window, unseen, theirs, now) if unseen and not wins else []
         if (standing or wins) and self._window.has_third and has_latest:
             self._merger.to_offer.add(key)  # the datacenters with those writes have ignored the value
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
-        repeated = self._repeated(value, [(item.clock, item.write) for item in standing])
+        repeated = repeats.repeated(self._datastore, value, [(one.clock, one.write) for one in standing], now // 1000)
         return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _has_lost_entries(self, entry: Arrived) -> bool:
@@ -399,41 +397,6 @@ class Arrivals:
         gets no writes of unknown keys. Its later catch-up compares all keys, and sends the results."""
         is_waiting = self.sender_status is not None and self.sender_status.catching_up == CatchingUp.WAITS
         return bool(missing) and not (is_waiting and any(not one.clock for one in missing))
-
-    def _folded(self, items: Sequence[Item]) -> list[TimedWrite]:
-        """Add up a long run of increments, because clients wait until all are repeated. A sum of fractions is rounded
-        differently, so the caller must send its result."""
-        run: list[TimedWrite] = [(item.clock, item.write) for item in items]
-        is_long = len(run) > MANY_COMMANDS and all(self._datastore.accumulates(item.write) for item in items)
-        return self._datastore.folded(run) if is_long else run
-
-    def _repeated(self, value: list[Write], missing: Sequence[TimedWrite]) -> list[Write]:
-        """Return the writes of a whole value, followed by the writes that it is missing."""
-        new = self._datastore.conflicts
-        if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(write for _, write in missing))):
-            conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
-            for clock, write in missing:
-                conflicts.note(clock, write, False)
-            if (merged := conflicts.merge(0, value[0], 0, self._merger.now_ms)) is not None:
-                return merged
-        again = (one for _, write in missing for one in new().merge(0, write, 0, self._merger.now_ms) or ())
-        return [*value, *((REPLAY, *write[1:]) for write in again)]
-
-    def _standing(self, window: KeyWindow, items: Iterable[Item], value: Lifetime) -> list[Item]:
-        """Return the writes that count on top of a whole value. The others have expired, or a later overwrite or change
-        of the expiry has replaced them."""
-        kind = self._datastore.conflicts().kind
-        latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
-        for item in window.items:
-            if item.is_write and (write := remembered(item.write))[KIND] in (OVERWRITE, MODIFY):
-                own = kind(write)
-                latest[own] = max(item.time if own == OVERWRITTEN else item.clock, latest.get(own, 0))
-        later = (item for item in items if item.clock >= latest[OVERWRITTEN])
-        kept = [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
-        first = value.cleared
-        if latest[EXPIRY] == value.changed:  # otherwise the merge rules know the latest deadline
-            first = value.first_to_count(((item.clock, item.write) for item in kept), self._now_us)
-        return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
 
     # ---- after the transaction
 

@@ -152,7 +152,7 @@ def test_the_increments_of_a_counter_share_their_command_and_keep_their_replies(
 
 
 def test_a_long_run_of_increments_is_repeated_as_their_sum(monkeypatch):
-    monkeypatch.setattr("dynomite_mp.replication.datacenters.arrivals.MANY_COMMANDS", 10)
+    monkeypatch.setattr("dynomite_mp.replication.datacenters.repeats.MANY_COMMANDS", 10)
     world, one, other, heal = outage_with_counters(1 << 20)
     repeated = count_copied_writes(monkeypatch)
     heal()

@@ -1,0 +1,51 @@
+"""Repeats a shard's writes on top of a whole value that is missing them. See arrivals.py."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, Datastore, TimedWrite
+from dynomite_mp.protocol.log.entries import DEADLINE, KIND, MODIFY, OVERWRITE, REPLAY, Write, remembered
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.window import Item, KeyWindow
+
+OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
+
+
+def standing(
+    datastore: Datastore, window: KeyWindow, items: Iterable[Item], value: Lifetime, now_us: int
+) -> list[Item]:
+    """Return the writes that count on top of a whole value. The others have expired, or a later overwrite or change
+    of the expiry has replaced them."""
+    kind = datastore.conflicts().kind
+    latest = {OVERWRITTEN: 0, EXPIRY: value.changed}
+    for item in window.items:
+        if item.is_write and (write := remembered(item.write))[KIND] in (OVERWRITE, MODIFY):
+            own = kind(write)
+            latest[own] = max(item.time if own == OVERWRITTEN else item.clock, latest.get(own, 0))
+    later = (item for item in items if item.clock >= latest[OVERWRITTEN])
+    kept = [item for item in later if item.clock >= latest[EXPIRY] or kind(item.write) != EXPIRY]
+    first = value.cleared
+    if latest[EXPIRY] == value.changed:  # otherwise the merge rules know the latest deadline
+        first = value.first_to_count(((item.clock, item.write) for item in kept), now_us)
+    return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
+
+
+def folded(datastore: Datastore, items: Sequence[Item]) -> list[TimedWrite]:
+    """Add up a long run of increments, because clients wait until all are repeated. A sum of fractions is rounded
+    differently, so the caller must send its result."""
+    run: list[TimedWrite] = [(item.clock, item.write) for item in items]
+    is_long = len(run) > MANY_COMMANDS and all(datastore.accumulates(write) for _, write in run)
+    return datastore.folded(run) if is_long else run
+
+
+def repeated(datastore: Datastore, value: list[Write], missing: Sequence[TimedWrite], now_ms: int) -> list[Write]:
+    """Return the writes of a whole value, followed by the writes that it is missing."""
+    new = datastore.conflicts
+    if len(value) == 1 and any(write[DEADLINE] > 0 for write in (*value, *(write for _, write in missing))):
+        conflicts = new()  # a deadline may have passed, so the result depends on when each write was made
+        for clock, write in missing:
+            conflicts.note(clock, write, False)
+        if (merged := conflicts.merge(0, value[0], 0, now_ms)) is not None:
+            return merged
+    again = (one for _, write in missing for one in new().merge(0, write, 0, now_ms) or ())
+    return [*value, *((REPLAY, *write[1:]) for write in again)]
