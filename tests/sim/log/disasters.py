@@ -420,14 +420,14 @@ class Disaster:
         for _ in range(SETTLE_S):
             world.run(0.3)
             if world.run(0.7, world.is_settled):
-                break
+                world.run(2.3)  # a node may yet notice its damaged datastore, and then need the operator
+                if world.run(SETTLE_S, world.is_settled):
+                    break
             if not self._empties_other_cluster():
                 self._operate()
         else:
             self.problems.append(f"the replicas do not recover:\n{runs.described(world)}")
             return self
-        world.run(2.3)
-        runs.settle(world)
         self._judge()
         self._check_bounds()
         return self
