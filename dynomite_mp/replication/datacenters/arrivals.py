@@ -10,12 +10,16 @@ with the latest of those writes is asked for its whole value:
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
+    the same, and the key waits for a value           WANTED as needed, to its supplier, unless the request is needed
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
     the same, with a third datacenter                 WANTED follows if it is ignored, and SENT_VALUE if it is taken
     a write arrives that has not seen SENT_VALUE      WANTED, to its sender; SENT_VALUE again if a write here is later
+
+Invariant: a key that waits for a value is sent only to a datacenter that needs it. The vector of that entry would claim
+the writes that the key is missing, so their writer would take the value and lose them. See missing_values.py.
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
 If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless
@@ -97,7 +101,7 @@ class Arrivals:
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
         self._is_filling, self._supplied, self._clock, self._step = is_filling, supplied, clock, clock.unseen_step(0)
         self._latest: dict[bytes, tuple[int, int]] = {}  # see `_latest_of`
-        self._merger = Merger(window, copy.datastore, own, host.wall_us() // 1000, host.note_conflict)
+        self._merger = Merger(window, copy.datastore, copy.missing, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
@@ -237,7 +241,7 @@ class Arrivals:
                 verdict = Verdict(False, verdict.marks, sends=True)
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
-            if away and key in self._missing.keys and verdict == Verdict(sends=True):
+            if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
                 self._stale[key] = list(writes)
             elif away and verdict.takes and not verdict.repeats:  # from now on, both wait for that datacenter
                 self._stale[key] = list(writes)
@@ -291,7 +295,7 @@ class Arrivals:
         return page.mode is Mode.MERGES and any(0 < one.clock < latest for one in theirs.unseen(page.mine))
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
-        ours, (asked, _) = self._marks[key], self._missing.keys.get(key, (0, 0))
+        ours, asked = self._marks[key], self._missing.supplier_of(key)
         if theirs.supplier and page.mode is Mode.MERGES:
             # A stale value wins only by a known write. A floor raises a mark's number, but not its clock.
             merged = {one: self._origins.get(slot(Slot.CLOCK, one), 0) for one in theirs.writes}
@@ -338,7 +342,11 @@ class Arrivals:
             self._want(entry, key, writers.pop(), False)
         elif self._is_filling:  # its value may be only a part
             self._want(entry, key, entry.place, True)
-        elif is_needed or not (window.awaits_value(seen) or self._merger.to_want.get(key, (0, 0))[WANTED_IS_NEEDED]):
+        elif not is_needed and (window.awaits_value(seen) or self._merger.to_want.get(key, (0, 0))[WANTED_IS_NEEDED]):
+            pass  # the answer to this shard's request goes to all datacenters
+        elif not is_needed and (supplier := self._missing.supplier_of(key)):
+            self._want(entry, key, supplier, True)
+        else:
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
 
@@ -355,7 +363,7 @@ class Arrivals:
         marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
         if self._may_get(unnamed):  # they cannot be repeated on top of it, so a later value needs them
-            request = entry.place, is_needed and key in self._missing.keys, WHOLE
+            request = entry.place, is_needed and bool(self._missing.supplier_of(key)), WHOLE
             # Each answer goes to all datacenters, so a request for each value would double their number.
             if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
                 self._want(entry, key, *request)
@@ -376,6 +384,7 @@ class Arrivals:
             self._want(entry, key, entry.place, False, WHOLE)
             return []
         self._values[key], self._merger.expected[key] = False, None
+        self._missing.remove((key,))
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
@@ -406,17 +415,18 @@ class Arrivals:
         assert entry is not None
         sender, absent = entry.place, set(executed.absent)
         self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
+        unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         for key, has_existed in self._merger.expected.items():
             if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
-                self.to_send.setdefault(key, (True, WHOLE))
+                unasked[key] = True, WHOLE
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
-        self.to_send = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER)) | self.to_send
+        self.to_send = {key: how for key, how in unasked.items() if not self._missing.supplier_of(key)} | self.to_send
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
             is_needed, _ = self.to_send.get(key, (True, WHOLE))
             if is_incomplete and not is_needed:

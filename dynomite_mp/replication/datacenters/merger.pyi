@@ -5,6 +5,7 @@ from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters.lifetime import Lifetimes
 from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.window import Window
 
 OFFER: Final[int]
@@ -44,6 +45,7 @@ class Merger:
         self,
         window: Window,
         datastore: Datastore,
+        missing: MissingValues,
         own: int,
         now_ms: int,
         note_conflict: Callable[[bytes, str, str], None],

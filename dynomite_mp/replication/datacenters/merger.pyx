@@ -50,7 +50,8 @@ cdef class Merger:
     """For the entries of one origin that one transaction merges. `own` is this shard's origin."""
 
     cdef Window window
-    cdef object datastore, new, note_conflict, own
+    cdef object datastore, new, note_conflict, own, missing
+    cdef bint has_missing
     cdef public int64_t now_ms
     cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
     cdef readonly set to_offer
@@ -61,9 +62,9 @@ cdef class Merger:
     cdef dict deadlines             # the earliest that this transaction gives each key
     cdef Py_ssize_t reads
 
-    def __init__(self, Window window not None, datastore, own, now_ms, note_conflict):
+    def __init__(self, Window window not None, datastore, missing, own, now_ms, note_conflict):
         self.window, self.datastore, self.new = window, datastore, datastore.conflicts
-        self.own, self.now_ms = own, now_ms
+        self.own, self.now_ms, self.missing, self.has_missing = own, now_ms, missing, missing.has_any
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
         self.to_offer = set()
@@ -117,6 +118,8 @@ cdef class Merger:
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
             self.lifetimes.merged += (entry.clock, merged)
+        if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
+            self.missing.remove(write[KEYS])
         if entry.is_early:          # whatever it has done here, the writes that it has overtaken conflict with it
             return [*merged, (CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)]
         return merged
@@ -214,6 +217,8 @@ cdef class Merger:
         cdef KeyWindow window = self.window.keys.get(key)
         cdef bint is_asked = (window is not None and window.was_needed >= is_needed and place == entry.place
                               and window.asked == place and window.wanted > entry.seen.get(self.own, 0))
+        if is_needed and is_asked:  # only a new request makes the key wait again, after an overwrite has ended its wait
+            is_asked = self.missing.supplier_of(key) != 0
         if is_needed and not has_expired:
             self.lifetimes.incomplete.add(key)
         if form != OFFER or not is_asked:

@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.datacenters.copied_values import Mode
+from dynomite_mp.replication.datacenters.merger import WHOLE
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from tests.sim.log.datacenters import settled
 from tests.sim.log.runs import FAULTS, send, started
@@ -131,3 +132,51 @@ def test_a_deleted_key_that_is_created_again_behind_the_scan_replaces_the_stale_
         found = [[stored(machine, f"{name}{n}") for name in ("c", "l", "gone")] for n in names]
         assert found == [[b"1", [b"new"], None]] * len(names)
         assert stored(machine, "kept") == b"v"
+
+
+def skipping(count):
+    """The second datacenter skips the first one's modifying writes, and its requests for the values stay behind."""
+    world = started(0, 1, remote=[(1, 1)] * (count - 1), delay_ms=10)
+    writer, other, *_ = machines = list(world.machines.values())
+    write(writer, "SET count 1", "RPUSH list done")
+    settled(world)
+    exchange = leader(other).exchange
+    exchange._positions.may_have_copied = lambda *_: True
+    exchange.shippers[0].ship = lambda *_: None
+    return world, exchange, *machines
+
+
+def test_a_key_that_waits_for_a_value_is_not_sent_to_a_writer_that_has_found_it_missing():
+    world, exchange, writer, other = skipping(2)
+    write(writer, "LPOP list")
+    world.run(0.1)
+    del exchange._positions.may_have_copied
+    write(writer, "RPUSH list new")
+    world.run(0.1)
+    del exchange.shippers[0].ship
+    settled(world)
+    assert stored(writer, "list") == stored(other, "list") == [b"new"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_key_that_waits_for_a_value_is_not_sent_on_request(is_deleted):
+    world, exchange, writer, other, third = skipping(3)
+    for text in ("INCR count", "DEL count", "INCRBY count 2") if is_deleted else ("INCR count",):
+        write(writer, text)
+        world.run(0.1)
+    theirs, place = leader(third).exchange, exchange._positions.place
+    merge = theirs.merge
+
+    def merge_and_ask(arrivals, *others):  # as after it has ignored a value of the second datacenter
+        del theirs.merge
+        merged = yield from merge(arrivals, *others)
+        arrivals._merger.to_want[b"count"] = place, False, WHOLE
+        return merged
+
+    theirs.merge = merge_and_ask
+    write(writer, "SET other v")
+    world.run(0.2)
+    assert "merge" not in vars(theirs) and stored(third, "count") == b"2"
+    del exchange.shippers[0].ship, exchange._positions.may_have_copied
+    settled(world)
+    assert stored(writer, "count") == stored(other, "count") == b"2"
