@@ -54,7 +54,13 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
     assert caught is not None and not problems_of(caught, *plan)
 
 
-@pytest.mark.parametrize("seed", [7, *(pytest.param(one, marks=pytest.mark.slow) for one in range(50, 60))])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(368, id="both sides have only a floor in a key's marks"),
+        *(pytest.param(one, marks=pytest.mark.slow) for one in (165, 200, *range(16, 26))),
+    ],
+)
 def test_keys_that_one_side_writes_during_overflows_and_catch_ups_end_exact(seed):
     assert not (problems := overflows.problems_of(seed)), "\n".join(problems)
 

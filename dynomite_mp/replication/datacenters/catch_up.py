@@ -488,6 +488,7 @@ class CatchUp:
     def finish(self) -> None:
         """End the catch-up, once the log has its last page. An operator may have started another one meanwhile."""
         if self._round is not None and not self._round.sources:
+            self.floors.note_end(self._round)
             self._round.conclude(self._name, self._shippers)
             self._round = None
         self._env.has_update = True

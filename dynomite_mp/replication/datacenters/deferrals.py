@@ -8,7 +8,8 @@ cannot repeat its side's writes skips the key in these cases:
     the receiver has no new write of the key, and the source will copy it from the datacenters that have one
     the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
 
-Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result.
+Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result. A copy of all keys also
+skips a key if neither side knows whether it has written that key. The source then blocks the shard; see floors.py.
 
 Invariants, so that every deferral ends:
 - a shard waits only for a catch-up, and never for entries, which may in turn wait for its own catch-up;
@@ -32,6 +33,9 @@ class Deferrals:
     def __init__(self, positions: Positions, shippers: Mapping[int, Shipper], orphaned: Callable[[Seen], Seen]) -> None:
         self._positions, self._shippers, self._orphaned = positions, shippers, orphaned
         self.has_any = False
+        self.unnamed: tuple[Seen, Seen] = {}, {}
+        """The floors in the marks of the skipped keys that only the shard has, and those that only the source has."""
+        self._is_full = False
         self._mine: Seen = {}
         self._floor: Seen = {}
         self._spread: Seen = {}  # what all reachable datacenters have
@@ -39,9 +43,10 @@ class Deferrals:
         self._from_others: set[int] = set()  # or from third datacenters
         self._to_come: set[int] = set()  # those of third datacenters from which this shard will copy
 
-    def note_page(self, place: int, values: RemoteValues, mine: Seen) -> None:
+    def note_page(self, place: int, values: RemoteValues, mine: Seen, *, is_full: bool) -> None:
         """Call this before a page of that source is merged."""
         positions, seen, self._mine, self._floor = self._positions, values.seen, mine, values.floor
+        self._is_full = is_full
         statuses = {at: one.status for at, one in self._shippers.items() if one.status and one.status.supplies}
         others = {one.origin: one.first or 0 for at, one in statuses.items() if at != place}
         vectors = [positions.shared(at, one.origins, at) for at, one in statuses.items()]
@@ -59,6 +64,10 @@ class Deferrals:
         seen, mine = theirs.contains, joined(self._mine, ours.contains)
         marked, their_marks, our_marks = _unseen(ours, {}), theirs.unseen(mine), ours.unseen(seen)
         missing, new = _unseen(ours, seen), _unseen(theirs, mine)
+        is_unknown = not (any(one.clock for one in (*their_marks, *our_marks)) or window.unseen(0, seen))
+        if missing and new and is_unknown and self._is_full:
+            self.unnamed, self.has_any = (joined(self.unnamed[0], missing), joined(self.unnamed[1], new)), True
+            return True
         held = {one: last for one, last in missing.items() if one not in self._from_others}
         if not (missing and new) or not (held.keys() <= self._from_receiver and covers(self._mine, held)):
             return False

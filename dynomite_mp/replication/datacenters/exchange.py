@@ -338,7 +338,7 @@ class Peering:
         if page.mode is Mode.REPLACES:
             given_up = self.catch_up.floors.given_up(page.place)
             for own in marks.values():
-                own.writes = {one: mark for one, mark in own.writes.items() if mark.number > given_up.get(one, 0)}
+                own.writes = own.known_beyond(given_up)
         if page.has_history and (forks := self.catch_up.forks):
             indexed = yield from rollbacks.all_marks(self._copy, self._positions, [key for key, _, _ in values.rows])
             page = page._replace(forks=forks, indexed=indexed)

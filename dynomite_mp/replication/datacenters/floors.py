@@ -6,6 +6,9 @@ floor passes on with the values to the next shard that copies them.
 
 Invariant: a shard merges the writes below a source's floor only if that source has the writes below all copied floors.
 
+A value's marks can also have a floor that the shard has not stored, as from its source's own unfinished catch-up. If a
+later copy of all keys meets such a value, the shard skips the key, and counts that floor too.
+
 A floor is orphaned if its source loses those writes before the catch-up ends. No vector may ever cover it, but the
 copied values still have the writes. So it counts until all datacenters have fetched those values. It does not count
 against a source with a lower floor, because the marks of the copied values show that they are newer.
@@ -17,6 +20,7 @@ from functools import reduce
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -27,6 +31,11 @@ class Floors:
         self._positions = positions
         self._shippers = shippers
         self._reported: dict[int, tuple[object, Seen]] = {}  # by place: the leader, and the floor in its last page
+        self._found: dict[int, tuple[Seen, Seen]] = {}  # by place: Deferrals.unnamed of the last catch-up
+
+    def note_end(self, own: Round) -> None:
+        assert own.ended is not None
+        self._found[own.ended.remote.place] = own.deferrals.unnamed if own.deferrals else ({}, {})
 
     def note(self, source: Shipper, floor: Seen) -> None:
         self._reported[source.remote.place] = (source.target, source.incarnation), floor
@@ -80,6 +89,9 @@ class Floors:
         """Return whether the shard can tell which values of a source with that vector are stale."""
         place, positions = source.remote.place, self._positions
         if not covers(vector, positions.floor(place)):
+            return False
+        ours, theirs = self._found.get(place, ({}, {}))
+        if not (covers(vector, ours) or covers(positions.now(place), theirs)):
             return False
         missing = self.missing(source)
         return not missing or all(

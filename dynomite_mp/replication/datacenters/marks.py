@@ -160,6 +160,10 @@ class Marks:
     def unseen(self, seen: Mapping[int, int]) -> list[Mark]:
         return [mark for origin, mark in self.writes.items() if mark.number > seen.get(origin, 0)]
 
+    def known_beyond(self, seen: Mapping[int, int]) -> dict[int, Mark]:
+        """Return the marks that this vector is missing, except those that only a floor has added."""
+        return {one: mark for one, mark in self.writes.items() if mark.clock and mark.number > seen.get(one, 0)}
+
     def has_overwrite(self, seen: Mapping[int, int]) -> bool:
         """Return whether that vector is certainly missing an overwrite, such as a deletion."""
         return any(0 < mark.overwritten == mark.clock for mark in self.unseen(seen))

@@ -124,7 +124,7 @@ class Round:
     ) -> Deferrals | None:
         if self.mode is Mode.MERGES and not self.search:
             self.deferrals = self.deferrals or Deferrals(positions, shippers, orphaned)
-            self.deferrals.note_page(page.place, page.values, page.mine)
+            self.deferrals.note_page(page.place, page.values, page.mine, is_full=self.is_full)
         return self.deferrals
 
     def split(self, fitting: Callable[[Iterable[bytes]], int]) -> None:

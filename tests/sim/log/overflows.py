@@ -1,29 +1,37 @@
 """Runs in which only one datacenter writes each key, and does not wait for the others to have its last write.
 
-Links fail, all logs overflow, and the first datacenter loses its table of changed keys, also during a catch-up. The
-other datacenters may be replaced if they write nothing. No write has a conflict, so every key must end exact.
+Links fail, all logs overflow, and datacenters lose their tables of changed keys, also during a catch-up. A datacenter
+may be replaced if it writes nothing. No write has a conflict, so every key must end exact. If two sides no longer know
+what they have written, an operator chooses one, and only its keys are judged.
 """
 
 import traceback
 from random import Random
+from unittest import mock
 
+from dynomite_mp.protocol.log.messages import CatchingUp, Decide
+from dynomite_mp.replication.datacenters import catch_up, supplier
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Outcome
 
 from . import runs
-from .datacenters import REMOTE_FAULTS, datacenter_of, settle_all
+from .datacenters import REMOTE_FAULTS, datacenter_of, settled
 from .world import Link
 
 SHAPES = [(1, 1)] * 4 + [(1, 2), (3, 1)]
-KEYS, ROUNDS = 12, 3
+KEYS, ROUNDS, CHOICES_MOST = 12, 2, 4
 LIMITS = Limits(log_bytes=30_000, recent_bytes=1500)
 
 
 def _changed(name, value, rng, unique):
     """Return a write, and the value after it."""
     kind, text = name[:1], b"%d" % unique
-    if value is not None and rng.random() < 0.3:
-        return (b"LPOP", name) if kind == b"l" and len(value) == 1 else (b"DEL", name), None
+    if value is not None and rng.random() < 0.15:
+        return (b"DEL", name), None
+    if value and kind == b"l" and rng.random() < 0.6:
+        return (b"LPOP", name), value[1:] or None
+    if value and kind == b"s" and rng.random() < 0.6:
+        return (b"SREM", name, min(value)), value - {min(value)} or None
     if kind == b"n":
         return (b"INCRBY", name, text), b"%d" % (int(value or 0) + unique)
     if kind == b"l":
@@ -31,6 +39,10 @@ def _changed(name, value, rng, unique):
     if kind == b"s":
         return (b"SADD", name, text), {*(value or ()), text}
     return ((b"APPEND", name, text), (value or b"") + text) if unique % 3 else ((b"SET", name, text), text)
+
+
+def _writer_of(name):
+    return name.split(b":")[1].decode()
 
 
 class Overflows:
@@ -45,15 +57,25 @@ class Overflows:
         keys = (b"%c:%b:%d" % (b"nlsa"[n % 4], one.encode(), n) for one in self.writers for n in range(KEYS))
         self.values = dict.fromkeys(keys)
         self.events = [f"{first} {others} {limits.history_bytes=} writers={self.writers}"]
-        self._busy, self._unique = set(), 0
+        self._busy, self._unique, self.problems = set(), 0, []
 
     def _machine(self, datacenter):
         return self.rng.choice([one for one in self.world.machines.values() if one.datacenter == datacenter])
+
+    def _check(self, name, datacenters, *, leaders_only=False):
+        world = self.world
+        shards = [world.shards_by_datacenter[one][world.shard_index(name, one)] for one in datacenters]
+        machines = [world.machines[member] for shard in shards for member in shard.members]
+        machines = filter(None, map(world.leader_of, shards)) if leaders_only else machines
+        held = {one.member: one.store.keys.values.get(name) for one in machines}
+        if any(value != self.values[name] for value in held.values()):
+            self.problems.append(f"{world.now_us / 1e6:.3f} {name!r} must be {self.values[name]}: {held}")
 
     def _write(self):
         name, self._unique = self.rng.choice(list(self.values)), self._unique + 1
         if name in self._busy:
             return
+        self._check(name, [_writer_of(name)], leaders_only=True)  # a later deletion would hide a wrong value
         words, value = _changed(name, self.values[name], self.rng, self._unique)
 
         def done(outcome, _reply):
@@ -63,23 +85,31 @@ class Overflows:
                 self.values[name] = value
 
         self._busy.add(name)
-        runs.send(self._machine(name.split(b":")[1].decode()), words, "DC_QUORUM", done)
+        runs.send(self._machine(_writer_of(name)), words, "DC_QUORUM", done)
 
     def _fill_log(self, datacenter):
         for number in range(8):
-            words = b"SET", b"filler:%b:%d" % (datacenter.encode(), number), self.rng.randbytes(2000)
+            words = b"SET", b"z:%b:%d" % (datacenter.encode(), number), self.rng.randbytes(2000)
             runs.send(self._machine(datacenter), words, "DC_QUORUM", lambda *_: None)
 
-    def _lose_tables(self):
-        for shard in self.world.shards_by_datacenter[self.names[0]]:
-            log = self.world.leader_of(shard).node.replicas[shard.name].copy.log
+    def _leading(self, datacenter):
+        leaders = ((self.world.leader_of(shard), shard) for shard in self.world.shards_by_datacenter[datacenter])
+        return [leader.node.replicas[shard.name] for leader, shard in leaders if leader]
+
+    def _lose_tables(self, datacenter):
+        for log in (replica.copy.log for replica in self._leading(datacenter)):
             log.index(log.last)
             log.changes.reset(log.last)  # as at an overflow
 
+    def _lose_during_copy(self, datacenter):
+        if any(one.role.exchange.catch_up.state is CatchingUp.COPIES for one in self._leading(datacenter)):
+            self._lose_tables(datacenter)
+
     def _load(self, seconds):
         world, rng = self.world, self.rng
-        steps = [(self._write,)] * int(seconds * rng.choice((10, 50)))
-        steps += [(self._lose_tables,)] * rng.choice((0, 1, 4))
+        steps = [(self._write,)] * int(seconds * rng.choice((10, 50, 150)))
+        steps += [(self._lose_tables, self.names[0])] * rng.choice((0, 1, 4))
+        steps += [(self._lose_during_copy, one) for one in self.names for _ in range(rng.choice((0, 3, 10)))]
         steps += [(self._fill_log, one) for one in self.writers for _ in range(rng.choice((0, 3, 6)))]
         for step in steps:
             world.at(rng.random() * seconds * 1e6, *step)
@@ -100,22 +130,35 @@ class Overflows:
             machines = map(world.machines.get, datacenter_of(world, machine))
             for start in [runs.FAULTS["new_machine"](world, one) for one in machines]:
                 start()
-        self._load(rng.choice((0.4, 1, 2)))
+        self._load(rng.choice((0.5, 1.5, 3)))
 
+    def _operate(self):
+        """Choose the offered datacenter that sorts first, wherever it is offered."""
+        machines = self.world.machines
+        stuck = ((one, own.remote_diagnosis()) for one in machines.values() for own in one.node.replicas.values())
+        offers = [(one, choice.leader) for one, own in stuck if own for choice in own.choices if choice.leader]
+        chosen = min((machines[leader].datacenter for _, leader in offers), default="")
+        for machine, leader in (one for one in offers if machines[one[1]].datacenter == chosen):
+            self.events.append(f"the operator chooses {leader} at {machine.member}")
+            machine.happen(machine._life, machine.node.decide, Decide((), leader))
+            self._busy.update(name for name in self.values if _writer_of(name) != chosen)
+
+    @mock.patch.multiple(supplier, PAGE_KEYS_FIRST=3, PAGE_KEYS_MOST=3)  # so that clients write behind the pages
+    @mock.patch.object(catch_up, "PAGES_AHEAD", 2)
     def go(self):
         """Return the keys that are wrong."""
         world = self.world
         for _ in range(ROUNDS):
             self._round()
         world.run(3)
-        settle_all(world)
-        found = []
+        for _ in range(CHOICES_MOST):
+            if world.run(10, world.is_settled):
+                break
+            self._operate()
+        settled(world)
         for name in sorted(self.values.keys() - self._busy):
-            shards = (own[world.shard_index(name, one)] for one, own in world.shards_by_datacenter.items())
-            held = {one: world.machines[one].store.keys.values.get(name) for shard in shards for one in shard.members}
-            if any(value != self.values[name] for value in held.values()):
-                found.append(f"{name!r} must be {self.values[name]}: {held}")
-        return found
+            self._check(name, self.names)
+        return self.problems
 
 
 def problems_of(seed):
