@@ -65,6 +65,10 @@ def test_keys_that_one_side_writes_during_overflows_and_catch_ups_end_exact(seed
     assert not (problems := overflows.problems_of(seed)), "\n".join(problems)
 
 
+def test_no_write_is_repeated_on_a_checkpointed_value_from_an_unfinished_catch_up():
+    assert not problems_of(458)
+
+
 def test_a_value_that_a_fill_has_sent_and_then_replaced_is_sent_again():
     assert not problems_of(213)
 

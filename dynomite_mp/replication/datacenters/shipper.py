@@ -256,7 +256,10 @@ def _sent_writes(entry: Entry, operation: Operation) -> list[Write]:
     if own and own[0][KIND] == CHECKPOINT:
         stale = {write[KEYS] for write in entry.operations[-1][WRITES] if write[KIND] == WANTED}
         whole = by_first_key([write for write in own if write[KEYS] not in stale])
-        return [sent_value(key, values, EVERYWHERE, {}, Lifetime()) for key, values in whole.items()]
+        # A value from an unfinished catch-up may have writes that the entry does not claim. They must not be repeated.
+        may_be_copied = any(slot(Slot.COPIED, one) in entry.seen for one in remote_origins(entry.seen))
+        needed_at = None if may_be_copied else EVERYWHERE
+        return [sent_value(key, values, needed_at, {}, Lifetime()) for key, values in whole.items()]
     if not own or operation[SOURCE] in (FROM_REMOTE, FROM_REMOTE_VALUE) or is_kept(own[0]):
         return []
     return [write for write in own if write[KEYS] and write[KIND] != CANCELLED]

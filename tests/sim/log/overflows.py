@@ -19,7 +19,7 @@ from .datacenters import REMOTE_FAULTS, datacenter_of, settled
 from .world import Link
 
 SHAPES = [(1, 1)] * 4 + [(1, 2), (3, 1)]
-KEYS, ROUNDS, CHOICES_MOST = 12, 2, 4
+KEYS, ROUNDS, SETTLE_S = 12, 2, 90
 LIMITS = Limits(log_bytes=30_000, recent_bytes=1500)
 
 
@@ -151,8 +151,8 @@ class Overflows:
         for _ in range(ROUNDS):
             self._round()
         world.run(3)
-        for _ in range(CHOICES_MOST):
-            if world.run(10, world.is_settled):
+        for _ in range(SETTLE_S):
+            if world.run(1, world.is_settled):
                 break
             self._operate()
         settled(world)
