@@ -234,7 +234,10 @@ class Arrivals:
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away = theirs.supplier if theirs.supplier in self._absent else 0
             is_unordered, is_stale = self._is_unordered(page, key, theirs), bool(theirs.supplier)
+            may_be_unwritten = self._may_be_unwritten(page, key, theirs)
             verdict = self._judge(page, key, theirs, window)
+            if verdict.repeats and may_be_unwritten and not repeats.are_exact(self._datastore, writes, verdict.repeats):
+                verdict = verdict._replace(takes=False, repeats=())
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
@@ -268,6 +271,12 @@ class Arrivals:
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _may_be_unwritten(self, page: Page, key: bytes, theirs: Marks) -> bool:
+        """Return whether only a floor says that the source has written the key."""
+        if page.mode is not Mode.MERGES or page.forks or page.is_whole or self._missing.supplier_of(key):
+            return False
+        return not theirs.known_beyond(joined(page.mine, self._marks[key].contains))
 
     def _has_missed_renewal(
         self, page: Page, key: bytes, writes: Sequence[Write], theirs: Marks, *, is_stale: bool

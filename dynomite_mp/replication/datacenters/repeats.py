@@ -8,7 +8,8 @@ from dynomite_mp.protocol.log.entries import DEADLINE, KIND, MODIFY, OVERWRITE, 
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
-OVERWRITTEN: Final = "overwrite"  # see Conflicts.kind
+OVERWRITTEN: Final = "overwrite"
+POPPED: Final = "pop"  # see Conflicts.kind
 
 
 def standing(
@@ -28,6 +29,16 @@ def standing(
     if latest[EXPIRY] == value.changed:  # otherwise the merge rules know the latest deadline
         first = value.first_to_count(((item.clock, item.write) for item in kept), now_us)
     return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
+
+
+def are_exact(datastore: Datastore, value: Sequence[Write], items: Sequence[Item]) -> bool:
+    """Return whether these writes give the same result again, if the value is the one that they have found. A deadline
+    may have passed between them, and a missing value may have had one."""
+    conflicts, writes = datastore.conflicts(), [item.write for item in items]
+    if any(map(conflicts.is_removal, value)) or any(write[DEADLINE] > 0 for write in (*value, *writes)):
+        return False
+    kinds = ((write, conflicts.kind(write)) for write in writes)
+    return all(kind == POPPED or not (kind == EXPIRY or datastore.needs_history(one, False)) for one, kind in kinds)
 
 
 def folded(datastore: Datastore, items: Sequence[Item]) -> list[TimedWrite]:

@@ -180,3 +180,33 @@ def test_a_key_that_waits_for_a_value_is_not_sent_on_request(is_deleted):
     del exchange.shippers[0].ship, exchange._positions.may_have_copied
     settled(world)
     assert stored(writer, "count") == stored(other, "count") == b"2"
+
+
+@pytest.mark.parametrize(
+    ("before", "texts", "expected"),
+    [
+        ("RPUSH k a", ["PEXPIRE k 600", "LPOP k", "RPUSH k new"], ([b"new"], False)),
+        ("RPUSH k a", ["EXPIRE k 5000", "LPOP k", "RPUSH k new"], ([b"new"], False)),
+        ("SET k 100", ["PEXPIRE k 30", "", "INCR k", "EXPIRE k 5000"], (b"1", True)),
+        ("SET k 100 PX 3200", ["INCR k", "", "INCR k"], (b"1", False)),
+        ("SADD k revoked", ["PEXPIRE k 30", "", "SADD k new", "EXPIRE k 5000"], ({b"new"}, True)),
+        ("SET k 100", ["INCR k"], (b"101", False)),
+    ],
+)
+def test_a_key_stays_exact_if_only_the_other_side_has_lost_its_table(before, texts, expected):
+    world = started(0, 1, remote=[(1, 1)], delay_ms=10)
+    writer, other = world.machines.values()
+    write(writer, before)
+    assert world.run(1, lambda: stored(other, "k"))
+    heal = isolate(other)
+    for text in texts:
+        write(writer, *filter(None, [text]))
+        world.run(0 if text else 1.2)
+    write(other, "SET filler v", "SET filler w")
+    lose_table(other, is_trimmed=True)
+    leader(writer).exchange.shippers[0].ship = lambda *_: None  # the copy comes before the writer's entries
+    heal()
+    assert world.run(3, lambda: stored(writer, "filler") and leader(writer).exchange.catch_up._round is None)
+    del leader(writer).exchange.shippers[0].ship
+    settled(world)
+    assert [(stored(one, "k"), b"k" in one.store.keys.expiries) for one in (writer, other)] == [expected] * 2
