@@ -234,10 +234,7 @@ class Arrivals:
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away = theirs.supplier if theirs.supplier in self._absent else 0
             is_unordered, is_stale = self._is_unordered(page, key, theirs), bool(theirs.supplier)
-            may_be_unwritten = self._may_be_unwritten(page, key, theirs)
-            verdict = self._judge(page, key, theirs, window)
-            if verdict.repeats and may_be_unwritten and not repeats.are_exact(self._datastore, writes, verdict.repeats):
-                verdict = verdict._replace(takes=False, repeats=())
+            verdict = self._judge_value(page, key, writes, theirs, window)
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
@@ -272,11 +269,15 @@ class Arrivals:
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
 
-    def _may_be_unwritten(self, page: Page, key: bytes, theirs: Marks) -> bool:
-        """Return whether only a floor says that the source has written the key."""
-        if page.mode is not Mode.MERGES or page.forks or page.is_whole or self._missing.supplier_of(key):
-            return False
-        return not theirs.known_beyond(joined(page.mine, self._marks[key].contains))
+    def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
+        """If only a floor says that the source has written the key, this side's value may already be exact."""
+        is_written = bool(theirs.known_beyond(joined(page.mine, self._marks[key].contains)))
+        may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or self._missing.supplier_of(key))
+        verdict = self._judge(page, key, theirs, window)
+        if is_written or not (verdict.repeats and may_keep):
+            return verdict
+        is_exact = repeats.are_exact(self._datastore, value, verdict.repeats)
+        return verdict if is_exact else verdict._replace(takes=False, repeats=())
 
     def _has_missed_renewal(
         self, page: Page, key: bytes, writes: Sequence[Write], theirs: Marks, *, is_stale: bool
