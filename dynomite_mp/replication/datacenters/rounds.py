@@ -169,7 +169,8 @@ class Round:
             places = [one.remote.place for one, _ in self.sources]
             return _base_without(places, positions) | {slot(Slot.FILL, one): 1 for one in places}
         gives_up = self.mode is Mode.REPLACES and (is_first or is_last)  # a third datacenter may have those writes
-        return positions.new_base() if gives_up else {}
+        # This base has no keys. A shard that added them during the copy would undo the chosen side's deletions.
+        return _base_without(positions.remote, positions) if gives_up else {}
 
     def result(self, positions: Positions, stored: Mapping[int, int]) -> dict[int, int]:
         """Return the origins of the last page. `stored` are those before it."""
