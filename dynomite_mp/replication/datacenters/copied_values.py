@@ -32,7 +32,7 @@ from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import is_base, place_of
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
 
@@ -76,7 +76,15 @@ class Page(NamedTuple):
     @property
     def stored(self) -> dict[int, int]:
         """The origins of the page's transaction. They are known only when the page has been merged."""
-        return self.origins if self.deferrals and self.deferrals.has_any else {**self.origins, **self.result}
+        result = {} if self.deferrals and self.deferrals.has_any else self.result
+        return {**self.origins, **self._held, **result}
+
+    @property
+    def _held(self) -> dict[int, int]:
+        """A source that has lost its marks cannot say which values have the writes of its own unfinished catch-up."""
+        known = joined(self.mine, self.values.seen)
+        unclaimed = {one: last for one, last in self.copied.items() if last > known[one] and not is_base(last)}
+        return {} if covers(self.mine, self.values.floor) else {slot(Slot.HELD, one): n for one, n in unclaimed.items()}
 
 
 class Verdict(NamedTuple):

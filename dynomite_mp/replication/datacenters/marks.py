@@ -208,6 +208,8 @@ def note_marks(
                 if kind == WANTED:
                     place, is_needed, *_ = unpack(content)
                     own.supplier = place if is_needed else own.supplier if own.request else 0
+                if fields and own.request and own.supplier:  # the value brings a skipped write, which has left no mark
+                    own.add(origin, Mark(number, clock))
                 own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
                 if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)
