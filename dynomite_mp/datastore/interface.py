@@ -360,6 +360,9 @@ class Datastore(Protocol):
         """One write for each key that it writes, because the merge rules take one key at a time. If the command
         cannot be divided, such as RENAME or SUNIONSTORE, each is a RELOAD."""
 
+    def shows_field_deadline(self, write: Write) -> bool:
+        """Whether it is a check that has found a deadline of a part of its key, such as a hash field."""
+
     def accumulates(self, write: Write) -> str:
         """A name for the writes that only add to a key, such as increments, and otherwise "". Concurrent writes with
         the same name have no effect on Conflicts.merge."""

@@ -143,6 +143,9 @@ class MemcacheStore:
     def by_key(self, write: Write) -> list[Write]:
         return [write]
 
+    def shows_field_deadline(self, write: Write) -> bool:
+        return False
+
     def accumulates(self, write: Write) -> str:
         return ""
 

@@ -30,12 +30,13 @@ from dynomite_mp.protocol.log.slices cimport (
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.late_deadlines import SLOW_MS, corrected_deadlines
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
+from dynomite_mp.datastore.redis.merged_fields import has_found_expired
 from dynomite_mp.datastore.redis.script_journal import LENGTH_BYTES, UNFINISHED_MARK
 from dynomite_mp.datastore.redis.unknown_effects import derived_from, unknown_if_local, with_values, written_by
 from dynomite_mp.datastore.redis.watches import FLUSH
@@ -433,8 +434,11 @@ cdef class RedisExecutor:
         if are_plain(plan.given, replies):
             plan.writes = entry.checked(plan.given, KIND_OVERWRITE)
             return 0
+        checked = {one[KEYS] for one in plan.given if one[KIND] == EXPECT and one[COMMAND]}
         for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
             kind, database, keys, command, expected, deadline = write
+            if checked and keys in checked and has_found_expired(write, reply):
+                failed += keys
             if reply[0] == c'*' and misses_field(command, expected, reply):
                 failed += keys
             if reply[0] == c'-':

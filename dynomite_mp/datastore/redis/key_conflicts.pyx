@@ -16,7 +16,7 @@ from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
-from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE
+from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE, is_check
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_conflicts import (
     NEW_ID, StreamConflicts, have_rising_ids, reads_by_key, with_any_id,
@@ -215,6 +215,8 @@ cdef class KeyConflicts:
         is_dated = max(self.overwritten, self.expiry_set) != NEVER or (kind == MODIFY and 0 < write[DEADLINE] <= now_ms)
         if kind == RELOAD or (0 < deadline < now_ms + EXPIRY_MARGIN_MS and not is_dated):
             return None  # the key may have expired here, so only its whole value can tell what is left of it
+        if kind == EXPECT and write[COMMAND] and not self.has_fork:
+            return [write] if is_check(write, compares_values=self.last == NEVER) else []
         if kind == EXPECT:
             return None if write[EXPECTED] == NEEDS_VALUE and (self.overwritten == NEVER or self.is_set) else []
         found = PARSER.parsed(write)
@@ -385,7 +387,9 @@ cdef class KeyConflicts:
                 again += field_expiry(write, found, field, deadline)
         if not kept:
             return []
-        merged = MODIFY, write[DATABASE], write[KEYS], request_of(found.head + kept), b"", write[DEADLINE]
+        is_comparable = found.name == b"hincrby" and self.last == NEVER and not self.has_fork   # see merged_fields.py
+        expected = write[EXPECTED] if is_comparable else b""
+        merged = MODIFY, write[DATABASE], write[KEYS], request_of(found.head + kept), expected, write[DEADLINE]
         may_find_nothing = self.last != NEVER and found.name in (b"hdel", b"zrem")
         return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 

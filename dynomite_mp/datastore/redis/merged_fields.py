@@ -5,8 +5,12 @@ increment, which would create an expired field again. So these marks take the pl
 
     an increment of a field with a deadline    FIELD_DEADLINE and that deadline
     the check behind a change of a deadline    NEEDS_VALUE, because the field may have expired by its former deadline
+
+Another datacenter's entries have no marks, because a whole value for each renewal would cost too much there. The
+receiver runs the checks like a follower, and asks for the value if a reply shows that a field had expired.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -29,6 +33,8 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 FIELD_DEADLINE: Final = b"until "
 NEEDS_VALUE: Final = b"needs the value"
+VALUES: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:hmget|hincrby)\r\n")
+NO_DEADLINE: Final = -1
 INCREMENT, DEADLINE_CHANGE = 1, 2  # the groups of CONCERNED
 
 
@@ -38,6 +44,19 @@ def deadlines_in(write: Write) -> dict[bytes, int]:
         return {}
     replies = zip(words_in(write[COMMAND])[4:], elements_of(write[EXPECTED]), strict=False)
     return {field: int(reply[1:]) for field, reply in replies if reply.startswith(b":")}
+
+
+def is_check(write: Write, *, compares_values: bool) -> bool:
+    """Return whether another datacenter runs this check. Values are comparable only without concurrent writes."""
+    return bool(deadlines_in(write) or (compares_values and write[KIND] == EXPECT and VALUES.match(write[COMMAND])))
+
+
+def has_found_expired(write: Write, reply: bytes) -> bool:
+    """Return whether the reply to a remote check or increment shows that the entry has created a field again."""
+    if theirs := deadlines_in(write):
+        ours = deadlines_in((*write[:EXPECTED], reply, write[DEADLINE]))
+        return any(deadline > 0 and ours.get(field) == NO_DEADLINE for field, deadline in theirs.items())
+    return bool(write[EXPECTED] and VALUES.match(write[COMMAND])) and reply != write[EXPECTED]
 
 
 def marked(operations: Sequence[Operation]) -> Sequence[Operation]:

@@ -169,6 +169,9 @@ class RedisStore:
     def with_deadline(self, write: Write, deadline_ms: int) -> Write:
         return with_deadline(write, deadline_ms)
 
+    def shows_field_deadline(self, write: Write) -> bool:
+        return any(deadline > 0 for deadline in merged_fields.deadlines_in(write).values())
+
     def accumulates(self, write: Write) -> str:
         return merge.accumulates(write)
 

@@ -31,11 +31,13 @@ def standing(
     return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
 
 
-def are_exact(datastore: Datastore, value: Sequence[Write], items: Sequence[Item]) -> bool:
+def are_exact(datastore: Datastore, value: Sequence[Write], window: KeyWindow, items: Sequence[Item]) -> bool:
     """Return whether these writes give the same result again, if the value is the one that they have found. A deadline
     may have passed between them, and a missing value may have had one."""
     conflicts, writes = datastore.conflicts(), [item.write for item in items]
     if any(map(conflicts.is_removal, value)) or any(write[DEADLINE] > 0 for write in (*value, *writes)):
+        return False
+    if any(datastore.shows_field_deadline(item.write) for item in window.items):
         return False
     kinds = ((write, conflicts.kind(write)) for write in writes)
     return all(kind == POPPED or not (kind == EXPIRY or datastore.needs_history(one, False)) for one, kind in kinds)

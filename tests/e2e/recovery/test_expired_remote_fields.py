@@ -1,0 +1,44 @@
+"""A write reaches another datacenter after its hash field has expired there."""
+
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.kit.cluster import many, running_cluster
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.outage import partitioned
+
+FIELD = "FIELDS", 1, "f"
+INCREMENT = "HINCRBY", "f", 1
+CASES = {
+    "increment": ([INCREMENT], (None, -2)),
+    "fraction": ([("HINCRBYFLOAT", "f", "1.5")], (None, -2)),
+    "assignment": ([("HSETEX", "KEEPTTL", *FIELD, 7)], (None, -2)),
+    "renewed": ([INCREMENT, ("HEXPIRE", 5000, *FIELD)], (b"101", 1)),
+    "persisted": ([("HINCRBYFLOAT", "f", "1.5"), ("HPERSIST", *FIELD)], (b"101.5", -1)),
+}
+
+
+def state(node, key):
+    return node.call("HGET", key, "f"), min(1, node.call("HTTL", key, *FIELD)[0])
+
+
+@pytest.mark.slow
+def test_both_datacenters_end_with_the_writers_field(redis_8, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(redis_8).parent), prepend=":")
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, replication="log") as cluster:
+        writer, other = cluster.nodes
+        for key in CASES:
+            writer.call("HSET", key, "f", 100, "g", 1)
+        deadline_ms = int(time.time() * 1000) + 5000
+        assert all(writer.call("HPEXPIREAT", key, deadline_ms, *FIELD) == [1] for key in CASES)
+        wait_for(lambda: all(state(other, key) == (b"100", 1) for key in CASES), 30, "the deadlines")
+        with partitioned(other, [writer]), writer.connect(30) as client:
+            for key, (commands, _) in CASES.items():
+                many(client, [("MULTI",), *((name, key, *words) for name, *words in commands), ("EXEC",)])
+            writer.call("SET", "last", 1)
+            wait_for(lambda: all(state(other, key) == (None, -2) for key in CASES), 30, "the expiry")
+        wait_for(lambda: other.call("GET", "last"), 30, "the writes")
+        expected = [result for _, result in CASES.values()]
+        wait_for(lambda: all([state(one, key) for key in CASES] == expected for one in cluster.nodes), 30, "the values")
