@@ -44,6 +44,8 @@ class Executed:
     keys: Keys
     present: Deadlines
     absent: Strings
+    doubtful: Sequence[bytes]
+    """Not in the entry: keys that have all merged writes, although one of those has found an expired field."""
 
 @final
 class Applied:

@@ -428,7 +428,7 @@ cdef class RedisExecutor:
         return 0
 
     cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
-        cdef list writes = plan.writes.listed(), failed = []
+        cdef list writes = plan.writes.listed(), failed = [], doubtful = []
         cdef bytes command, reply
         plan.reply = OK_LINE
         if are_plain(plan.given, replies):
@@ -438,7 +438,9 @@ cdef class RedisExecutor:
         for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
             kind, database, keys, command, expected, deadline = write
             if checked and keys in checked and has_found_expired(write, reply):
-                failed += keys
+                doubtful += keys
+            if kind == EXPECT and reply[0] == c'-':     # this datastore has no field deadlines
+                continue
             if reply[0] == c'*' and misses_field(command, expected, reply):
                 failed += keys
             if reply[0] == c'-':
@@ -450,6 +452,8 @@ cdef class RedisExecutor:
                     if deadline == NEW_KEY and not made[DEADLINE]:
                         made = (*made[:5], NEW_KEY)
                     writes.append((REPLAY, *made[1:]) if kind == REPLAY else made)
+        if doubtful:
+            entry.executed.doubtful = [*entry.executed.doubtful, *doubtful]
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
         plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
         return 0

@@ -431,6 +431,8 @@ class Arrivals:
                 self._want(entry, key, sender, True)
             elif has_existed is False and key in executed.present and not self._is_filling:
                 unasked[key] = True, WHOLE
+        for key in executed.doubtful:  # a needed value would mark the key as missing a write
+            self._want(entry, key, sender, False)
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:

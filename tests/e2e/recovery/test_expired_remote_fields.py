@@ -42,3 +42,19 @@ def test_both_datacenters_end_with_the_writers_field(redis_8, monkeypatch):
         wait_for(lambda: other.call("GET", "last"), 30, "the writes")
         expected = [result for _, result in CASES.values()]
         wait_for(lambda: all([state(one, key) for key in CASES] == expected for one in cluster.nodes), 30, "the values")
+
+
+@pytest.mark.slow
+def test_increments_reach_a_datastore_without_field_deadlines_as_commands(redis_8):
+    def prepare(nodes):
+        nodes[0].environ["PATH"] = str(Path(redis_8).parent)
+
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, prepare=prepare, replication="log") as cluster:
+        writer, other = cluster.nodes
+        if not isinstance(other.call("HTTL", "h", *FIELD), Exception):
+            pytest.skip("needs a datastore without field deadlines")
+        writer.call("HSETEX", "expiring", "EX", 5000, *FIELD, 1)
+        for _ in range(20):
+            writer.call("HINCRBY", "h", "f", 1)
+            other.call("HINCRBY", "h", "f", 100)
+        wait_for(lambda: all(one.call("HGET", "h", "f") == b"2020" for one in cluster.nodes), 30, "the sum")
