@@ -34,7 +34,7 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 FIELD_DEADLINE: Final = b"until "
 NEEDS_VALUE: Final = b"needs the value"
 VALUES: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:hmget|hincrby)\r\n")
-NO_DEADLINE: Final = -1
+NO_DEADLINE, NO_FIELD = -1, -2
 INCREMENT, DEADLINE_CHANGE = 1, 2  # the groups of CONCERNED
 
 
@@ -52,10 +52,12 @@ def is_check(write: Write, *, compares_values: bool) -> bool:
 
 
 def has_found_expired(write: Write, reply: bytes) -> bool:
-    """Return whether the reply to a remote check or increment shows that the entry has created a field again."""
+    """Return whether the reply to a remote check or increment shows that a field had expired before the entry."""
     if theirs := deadlines_in(write):
         ours = deadlines_in((*write[:EXPECTED], reply, write[DEADLINE]))
-        return any(deadline > 0 and ours.get(field) == NO_DEADLINE for field, deadline in theirs.items())
+        # KEEPTTL can give a new value the deadline of an expired field that the datastore has not deleted yet.
+        pairs = ((min(deadline, 1), ours.get(field)) for field, deadline in theirs.items())
+        return any(pair in ((1, NO_DEADLINE), (NO_DEADLINE, NO_FIELD)) for pair in pairs)
     return bool(write[EXPECTED] and VALUES.match(write[COMMAND])) and reply != write[EXPECTED]
 
 

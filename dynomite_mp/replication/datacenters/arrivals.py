@@ -425,14 +425,17 @@ class Arrivals:
         assert entry is not None
         sender, absent = entry.place, set(executed.absent)
         self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
+        for key in executed.doubtful:  # a needed value would mark the key as missing a write
+            self._want(entry, key, sender, False)
+            self._missing.doubt(key)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         for key, has_existed in self._merger.expected.items():
             if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
+            elif has_existed is False and key in self._missing.doubtful:  # it may exist only by an expired field
+                self._want(entry, key, sender, False)
             elif has_existed is False and key in executed.present and not self._is_filling:
                 unasked[key] = True, WHOLE
-        for key in executed.doubtful:  # a needed value would mark the key as missing a write
-            self._want(entry, key, sender, False)
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:

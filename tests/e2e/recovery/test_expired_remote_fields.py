@@ -58,3 +58,19 @@ def test_increments_reach_a_datastore_without_field_deadlines_as_commands(redis_
             writer.call("HINCRBY", "h", "f", 1)
             other.call("HINCRBY", "h", "f", 100)
         wait_for(lambda: all(one.call("HGET", "h", "f") == b"2020" for one in cluster.nodes), 30, "the sum")
+
+
+@pytest.mark.slow
+def test_a_hash_that_exists_only_by_an_expired_field_does_not_replace_the_writers(redis_8, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(redis_8).parent), prepend=":")
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, replication="log", debug_dc_delay_ms=150) as cluster:
+        writer, keys = cluster.nodes[0], [f"h{number}" for number in range(5)]
+        with writer.connect(30) as client:
+            for key in keys:
+                many(client, [("HSETEX", key, "PX", 60, *FIELD, 1000), ("HINCRBY", key, "f", 1)])
+                wait_for(lambda key=key: not client.call("EXISTS", key), 30, "the expiry", poll_s=0.01)
+                client.call("HSET", key, "g", 7)
+            client.call("SET", "last", 1)
+        wait_for(lambda: cluster.nodes[1].call("GET", "last"), 30, "the writes")
+        cluster.wait_equal()
+        assert [writer.call("HKEYS", key) for key in keys] == [[b"g"]] * len(keys)
