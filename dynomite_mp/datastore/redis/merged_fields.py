@@ -55,9 +55,10 @@ def has_found_expired(write: Write, reply: bytes) -> bool:
     """Return whether the reply to a remote check or increment shows that a field had expired before the entry."""
     if theirs := deadlines_in(write):
         ours = deadlines_in((*write[:EXPECTED], reply, write[DEADLINE]))
+        # A hash may have lost its own deadline with its last field.
         # KEEPTTL can give a new value the deadline of an expired field that the datastore has not deleted yet.
         pairs = ((min(deadline, 1), ours.get(field)) for field, deadline in theirs.items())
-        return any(pair in ((1, NO_DEADLINE), (NO_DEADLINE, NO_FIELD)) for pair in pairs)
+        return any(pair in ((1, NO_DEADLINE), (1, NO_FIELD), (NO_DEADLINE, NO_FIELD)) for pair in pairs)
     return bool(write[EXPECTED] and VALUES.match(write[COMMAND])) and reply != write[EXPECTED]
 
 

@@ -74,3 +74,17 @@ def test_a_hash_that_exists_only_by_an_expired_field_does_not_replace_the_writer
         wait_for(lambda: cluster.nodes[1].call("GET", "last"), 30, "the writes")
         cluster.wait_equal()
         assert [writer.call("HKEYS", key) for key in keys] == [[b"g"]] * len(keys)
+
+
+@pytest.mark.slow
+def test_a_hash_keeps_its_deadline_if_its_only_field_has_expired_at_the_receiver(redis_8, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(redis_8).parent), prepend=":")
+    with running_cluster({"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, replication="log") as cluster:
+        writer, other = cluster.nodes
+        writer.call("HSET", "h", "f", 1)
+        writer.call("EXPIRE", "h", 3600)
+        wait_for(lambda: other.call("TTL", "h") > 0, 30, "the deadline")
+        with partitioned(other, [writer]), writer.connect(30) as client:
+            many(client, [("MULTI",), ("HPEXPIRE", "h", 200, *FIELD), ("HSET", "h", "g", 2), ("EXEC",)])
+            wait_for(lambda: client.call("HKEYS", "h") == [b"g"], 30, "the expiry")
+        wait_for(lambda: other.call("HKEYS", "h") == [b"g"] and other.call("TTL", "h") > 0, 30, "the whole hash")
