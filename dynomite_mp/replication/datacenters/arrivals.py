@@ -363,7 +363,7 @@ class Arrivals:
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
-        if lifetimes.of(key, now).outlasts(theirs, now) and key not in self._missing.doubtful:
+        if lifetimes.of(key, now).outlasts(theirs, now):
             _, form = self.to_send.get(key, (True, WHOLE))
             self.to_send[key] = True, max(WHOLE, form)
             return []
