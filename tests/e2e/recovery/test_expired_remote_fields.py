@@ -45,7 +45,7 @@ def test_both_datacenters_end_with_the_writers_field(redis_8, monkeypatch):
 
 
 @pytest.mark.slow
-def test_increments_reach_a_datastore_without_field_deadlines_as_commands(redis_8):
+def test_all_increments_count_at_a_datastore_without_field_deadlines(redis_8):
     def prepare(nodes):
         nodes[0].environ["PATH"] = str(Path(redis_8).parent)
 
