@@ -136,6 +136,10 @@ class Executor(Protocol):
 class Conflicts(Protocol):
     """What happened to one key on the leader's side while the other side wrote it too."""
 
+    def deadline_checks(self, write: Write) -> list[Write]:
+        """Return checks for behind a concurrent write whose key has a deadline at its sender. In this side's order, the
+        key may have lost that deadline with its last element. The executor then reports the key as doubtful."""
+
     def note_emptied(self) -> None:
         """Says that the key has lost its deadline together with its last element."""
 
@@ -411,6 +415,9 @@ class Datastore(Protocol):
 
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Give each write of a handed-over entry what Conflicts.merge must know of the entry's later writes."""
+
+    def with_field_deadlines(self, writes: Sequence[Write]) -> Sequence[Write]:
+        """The same for the writes of another datacenter's entry. It marks only the increments of expiring fields."""
 
     def exceed(self, keys: Sequence[bytes], most_bytes: int) -> Job[bool]:
         """Whether their values together are known to be larger. It reads no value."""

@@ -184,6 +184,9 @@ class ItemConflicts:
         is_replaced = self._is_stored or (self._has_missed_replacement and self._sender_stored == NEVER)
         return is_replaced or (self._is_written and (self._made_stale != NEVER or misses_expiry))
 
+    def deadline_checks(self, write: Write) -> list[Write]:
+        return []
+
     def note_emptied(self) -> None:
         """An item has no elements."""
 

@@ -103,6 +103,9 @@ class MemcacheStore:
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         return operations
 
+    def with_field_deadlines(self, writes: Sequence[Write]) -> Sequence[Write]:
+        return writes
+
     def exceed(self, keys: Sequence[bytes], most_bytes: int) -> Job[bool]:
         yield from ()
         return False

@@ -428,7 +428,7 @@ cdef class RedisExecutor:
         return 0
 
     cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
-        cdef list writes = plan.writes.listed(), failed = [], doubtful = []
+        cdef list writes = plan.writes.listed(), failed = [], doubtful = [], unchanged = []
         cdef bytes command, reply
         plan.reply = OK_LINE
         if are_plain(plan.given, replies):
@@ -439,7 +439,7 @@ cdef class RedisExecutor:
             kind, database, keys, command, expected, deadline = write
             if checked and keys in checked and has_found_expired(write, reply):
                 doubtful += keys
-            if kind == EXPECT and reply[0] == c'-':     # this datastore has no field deadlines
+            if kind == EXPECT and reply[0] == c'-':     # no field deadlines here; the hash's writes report other errors
                 continue
             if reply[0] == c'*' and misses_field(command, expected, reply):
                 failed += keys
@@ -448,7 +448,10 @@ cdef class RedisExecutor:
             elif kind == OVERWRITE and not command.endswith(b"ABSTTL\r\n"):
                 writes.append(write)
             else:
-                for made in self.effects.of_command(database, command, reply):
+                effects = list(self.effects.of_command(database, command, reply))
+                if kind == MODIFY and not effects:
+                    unchanged += keys
+                for made in effects:
                     if deadline == NEW_KEY and not made[DEADLINE]:
                         made = (*made[:5], NEW_KEY)
                     writes.append((REPLAY, *made[1:]) if kind == REPLAY else made)
@@ -456,6 +459,8 @@ cdef class RedisExecutor:
             entry.executed.doubtful = [*entry.executed.doubtful, *doubtful]
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
         plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
+        if unchanged:       # the key of a renewal may have expired since the merge rules looked at the clock
+            entry.note_missing(as_strings(unchanged))
         return 0
 
 

@@ -18,6 +18,7 @@ from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, REL
 
 cdef int KIND_EXPECT = EXPECT, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
 cdef int64_t MISSING = -2, UNPROBED = INT64_MIN, PERSISTS = NO_DEADLINE
+cdef int64_t UNWRITTEN = -1         # in `executed.keys`, instead of a deadline: only CANCELLED writes name the key so far
 
 
 cdef int add_expectation(Writes writes, Slice name, int64_t deadline) except -1:
@@ -65,12 +66,15 @@ cdef class EntryKeys:
     cdef Writes note_missing(self, Strings names):
         """Let the followers delete those of the probed keys that did not exist. Return their removals."""
         cdef Writes removals = Writes.__new__(Writes)
-        cdef Py_ssize_t at, place, known
+        cdef Keys seen = self.executed.keys
+        cdef Py_ssize_t at, place
         for at in range(names.used):
-            place, known = self.before.find(names.slices[at].p, names.slices[at].n), self.executed.keys.used
+            place = self.before.find(names.slices[at].p, names.slices[at].n)
             if place >= 0 and self.before.slices[place].number == MISSING:
                 add_removal(removals, names.slices[at], KIND_OVERWRITE)
-                if self.executed.keys.put(names.slices[at], 0, False) == known:
+                place = seen.put(names.slices[at], UNWRITTEN, False)
+                if seen.slices[place].number == UNWRITTEN:
+                    seen.slices[place].number = 0
                     self.executed.absent.push(names.slices[at], 0)
         return removals
 
@@ -82,19 +86,19 @@ cdef class EntryKeys:
         cdef WriteView write
         cdef bint builds
         cdef int64_t deadline
-        cdef Py_ssize_t at = 0, index, known, place
+        cdef Py_ssize_t at = 0, index, place
         found.reserve(writes.used)
         seen.reserve(writes.count)
         while next_write(writes, &at, &write):
             builds = write.kind != KIND_OVERWRITE and write.kind != KIND_RELOAD and write.kind != KIND_CANCELLED
             for index in range(write.key_count):
-                known = seen.used
-                place = seen.put(write.keys[index], 0, False)
+                place = seen.put(write.keys[index], UNWRITTEN, False)
                 deadline = seen.slices[place].number
-                seen.slices[place].number = 0
-                if builds and deadline:
+                if write.kind != KIND_CANCELLED:
+                    seen.slices[place].number = 0
+                if builds and deadline > 0:
                     self.after_deadline(found, write.keys[index], deadline, removal_kind)
-                elif builds and place == known:
+                elif builds and deadline == UNWRITTEN:
                     self.before_first(found, write.keys[index], write.database)
             found.push_write(&write)
             self.has_unknown |= write.kind == KIND_RELOAD

@@ -16,7 +16,7 @@ from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
-from dynomite_mp.datastore.redis.merged_fields import FIELD_DEADLINE, NEEDS_VALUE, is_check
+from dynomite_mp.datastore.redis.merged_fields import HAS_DEADLINE, NEEDS_VALUE, is_check, unmarked
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_conflicts import (
     NEW_ID, StreamConflicts, have_rising_ids, reads_by_key, with_any_id,
@@ -36,6 +36,7 @@ cdef enum:
 cdef tuple UNASSIGNED = (NEVER, False)
 cdef frozenset REMOVALS = frozenset({b"del", b"unlink", b"hdel", b"srem", b"zrem"})
 cdef frozenset FOLDED_FAMILIES = frozenset({"counter", MEANINGS.get(b"append", OTHER).family})
+cdef frozenset REFILLED_FAMILIES = frozenset({"hash", "set", "zset", "list"})
 cdef bytes PERSIST = b"*2\r\n$7\r\npersist\r\n"
 cdef object FIRST = itemgetter(0)
 cdef WriteParser PARSER = WriteParser(MEANINGS, OTHER, FLOAT_STEP_AT)
@@ -66,6 +67,7 @@ cdef class KeyConflicts:
     cdef int64_t deadline_set
     cdef int64_t born               # the last write that found no key, on any side
     cdef bint has_fork, is_unshared     # see Conflicts.note_fork
+    cdef bint has_field_change      # between datacenters: a concurrent write may have replaced a field's deadline
     cdef object stream              # a StreamConflicts, from the first concurrent write of a stream on
     cdef list writes                # since the last overwrite, each behind its timestamp and in their order
     cdef set families
@@ -137,6 +139,8 @@ cdef class KeyConflicts:
             self.stream_rules().note(write, False)
         elif self.has_fork and found.meaning.family == "hash" and action == "other":
             self.field_lifetimes().note_change(timestamp, write)
+        elif not self.has_fork and (action == "other" or found.meaning is OTHER):
+            self.has_field_change = True
 
     cdef note_life(self, int64_t timestamp, tuple write):
         """Follows when the key expires, and whether it was created again after that."""
@@ -203,6 +207,11 @@ cdef class KeyConflicts:
     def is_removal(self, tuple write):
         return write[KIND] == OVERWRITE and PARSER.parsed(write).name in REMOVALS
 
+    def deadline_checks(self, tuple write):
+        if write[KIND] not in (MODIFY, CREATE) or PARSER.parsed(write).meaning.family not in REFILLED_FAMILIES:
+            return []
+        return [(EXPECT, write[DATABASE], write[KEYS], request(b"PTTL", split_name(write[KEYS][0])[1]), HAS_DEADLINE, 0)]
+
     def merge_value(self, int64_t timestamp):
         return timestamp > self.last
 
@@ -246,11 +255,13 @@ cdef class KeyConflicts:
 
     cdef list field_incremented(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         """An increment expires with its field. It must not create that field again, or add to a new one."""
-        cdef int64_t deadline = 0
-        field, mark = found.fields[0], write[EXPECTED]
-        is_replaced = max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]) != NEVER
-        if mark.startswith(FIELD_DEADLINE) and not is_replaced:
-            deadline = int(mark[len(FIELD_DEADLINE):])
+        cdef int64_t deadline
+        field = found.fields[0]
+        deadline, expected = unmarked(write[EXPECTED])
+        if deadline:
+            write = (*write[:EXPECTED], expected, write[DEADLINE])
+        if self.has_field_change or max(self.overwritten, self.assigned.get(field, UNASSIGNED)[ASSIGNED_WHEN]) != NEVER:
+            deadline = 0
         if self.lifetimes is not None:
             deadline = self.lifetimes.deadline_at(field, timestamp, deadline)
         if 0 < deadline <= now_ms:

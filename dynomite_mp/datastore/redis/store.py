@@ -159,6 +159,9 @@ class RedisStore:
     def marked_for_merge(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         return merged_fields.marked(operations)
 
+    def with_field_deadlines(self, writes: Sequence[Write]) -> Sequence[Write]:
+        return merged_fields.with_field_deadlines(writes)
+
     def is_dump(self, write: Write) -> bool:
         return merge.name_of(write) == b"restore"
 

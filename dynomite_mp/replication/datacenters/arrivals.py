@@ -58,7 +58,7 @@ from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import repeats, rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead, judge
-from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
     WANTED_IS_NEEDED,
@@ -110,6 +110,7 @@ class Arrivals:
         self.sender_status: RemoteStatus | None = None
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
+        self._is_copying = False
 
     @property
     def _now_us(self) -> int:
@@ -218,6 +219,7 @@ class Arrivals:
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)
+        self._is_copying = True
         plain: list[Write] = []
         merged: list[Merged] = []
         for key, writes, packed in values.rows:
@@ -262,7 +264,8 @@ class Arrivals:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
-            own = repeats.folded(self._datastore, verdict.repeats)
+            own = repeats.unexpired(self._datastore, window, verdict.repeats, self._merger.now_ms)
+            own = repeats.folded(self._datastore, own)
             taken = repeats.repeated(self._datastore, list(writes), own, self._merger.now_ms) if own else writes
             taken = [rules.deletion(key)] if rules and verdict.deletes else taken
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
@@ -363,15 +366,16 @@ class Arrivals:
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
-        if lifetimes.of(key, now).outlasts(theirs, now):
-            _, form = self.to_send.get(key, (True, WHOLE))
-            self.to_send[key] = True, max(WHOLE, form)
-            return []
         is_needed = needed_at == place_of(self._own) or (needed_at == EVERYWHERE and not self._has_lost_entries(entry))
         window = self._window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
         marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
+        unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
+        if (unseen or unnamed or not is_of_exact_value(age)) and lifetimes.of(key, now).outlasts(theirs, now):
+            _, form = self.to_send.get(key, (True, WHOLE))
+            self.to_send[key] = True, max(WHOLE, form)
+            return []
         if self._may_get(unnamed):  # they cannot be repeated on top of it, so a later value needs them
             request = entry.place, is_needed and bool(self._missing.supplier_of(key)), WHOLE
             # Each answer goes to all datacenters, so a request for each value would double their number.
@@ -381,7 +385,6 @@ class Arrivals:
             return []
         if marks:
             marks.contains = seen
-        unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
         if _has_later(entry, window):
             return []
         wins = window.skipped == {entry.origin: entry.number}  # it is the result of the latest write; see results.py
@@ -404,7 +407,8 @@ class Arrivals:
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
-        repeated = repeats.repeated(self._datastore, value, [(one.clock, one.write) for one in standing], now // 1000)
+        again = repeats.unexpired(self._datastore, window, standing, now // 1000)
+        repeated = repeats.repeated(self._datastore, value, again, now // 1000)
         return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _has_lost_entries(self, entry: Arrived) -> bool:
@@ -423,24 +427,23 @@ class Arrivals:
         """Return the writes that tell the other datacenters which whole values are wanted, and those that were."""
         datastore, entry = self._datastore, self._sender
         assert entry is not None
-        sender, absent = entry.place, set(executed.absent)
+        sender, absent, doubtful = entry.place, set(executed.absent), dict.fromkeys(executed.doubtful)
         self._merger.now_ms = self._host.wall_us() // 1000  # a deadline may have passed during the transaction
-        for key in executed.doubtful:  # a needed value would mark the key as missing a write
+        for key in doubtful:  # a needed value would mark the key as missing a write
             self._want(entry, key, sender, False)
-            self._missing.doubt(key)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         for key, has_existed in self._merger.expected.items():
             if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
-            elif has_existed is False and key in self._missing.doubtful:  # it may exist only by an expired field
-                self._want(entry, key, sender, False)
+            elif has_existed is False and key in executed.present and self._merger.awaits_value(entry, key):
+                self._want(entry, key, sender, False)  # it may exist only because its deadline was lost with a field
             elif has_existed is False and key in executed.present and not self._is_filling:
                 unasked[key] = True, WHOLE
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
             if key not in existing and not self._is_refused_again(key):
-                self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE)
+                self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE, key in doubtful)
         self.to_send = {key: how for key, how in unasked.items() if not self._missing.supplier_of(key)} | self.to_send
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
             is_needed, _ = self.to_send.get(key, (True, WHOLE))
@@ -465,8 +468,9 @@ class Arrivals:
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
                 lifetime.note_read(None if self._is_removal(own) else own[0][DEADLINE], now)
-                needed_at = sender if is_needed else None
-                writes.append(sent_value(key, () if is_offer else own, needed_at, contains, lifetime))
+                needed_at, sent = sender if is_needed else None, () if is_offer else own
+                is_exact = not (self._is_copying or self._is_filling) and self._merger.is_exact(key, self._marks)
+                writes.append(sent_value(key, sent, needed_at, contains, lifetime, is_exact=is_exact))
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
             asked = sender if place in self._absent and key not in self._stale else place

@@ -435,7 +435,8 @@ class Peering:
         mine = {**self._positions.shared(place, self._copy.origins), origin: number}
         missing = (one for one, last in vector.items() if last > mine.get(one, 0) and not is_base(last))
         is_early = any(place_of(one) in self._by_place and vector[one] > self._complete.get(one, 0) for one in missing)
-        runs = self.flushes.surviving(runs_of(writes, clock, *times), moves, self._by_place[place].status)
+        sender, dated = self._by_place[place], self._copy.datastore.with_field_deadlines(writes)
+        runs = self.flushes.surviving(runs_of(dated, clock, *times), moves, sender.status)
         entry = Arrived(origin, number, clock, seen, present, absent, is_early)
         self._env.host.count("log_merged_writes", len(writes))
         keys = (key for write in (page[messages.PAGE_WRITES] if page else writes) for key in write[KEYS])
@@ -445,13 +446,12 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
-        arrivals.sender_status = (sender := self._by_place[place]).status
+        arrivals.sender_status = sender.status
         if (forks := self.catch_up.forks) and not self.catch_up.has_supplied(sender):
             arrivals.doubted |= yield from rollbacks.doubted_keys(self._copy, self._positions, forks, writes)
         if page is None:
             return (yield from arrivals.merge(entry, runs, marks)) + arrivals.delete_unordered(entry, writes)
-        is_last, values = page
-        known = {**self._copy.origins, **origins}
+        (is_last, values), known = page, {**self._copy.origins, **origins}
         sync = sync_of(known, origin)
         if sync is Sync.COMPLETE:
             is_empty = origin not in known and (self.is_filling or not (yield from self._copy.has_keys()))

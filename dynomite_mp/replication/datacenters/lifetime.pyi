@@ -5,6 +5,9 @@ from dynomite_mp.protocol.log.entries import Write
 
 EXPIRY: Final[str]
 
+def is_of_exact_value(sent: Sequence[int]) -> bool:
+    """Take the lifetime of a sent value."""
+
 @final
 class Lifetime:
     """Of one key in one datacenter. All times are in microseconds."""

@@ -6,6 +6,10 @@ knows since when its value has lost nothing, and every whole value carries that 
 
 Invariant: once a deadline of the key has passed, no value replaces one that has been complete for longer. The
 datacenter with the latest renewal loses nothing after that renewal, so the key keeps what the renewal has found.
+
+Those times cannot tell a value that has lost something from one that has expired as it would on a single server. So the
+sender also says whether its value is exact: it has all the writes that it claims, and none of them came too late. An
+exact value replaces any that has no other writes. So no receiver's value returns to the only writer of a key.
 """
 
 from libc.stdint cimport int64_t
@@ -15,6 +19,8 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, remembered,
 )
 
+EXACT_AT = 7                        # in a sent lifetime; release 0.3.0 ignores it
+
 cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
 
 
@@ -22,6 +28,10 @@ cdef int64_t deadline_us(deadline_ms) except? -1:
     """Convert a deadline to microseconds without overflow. A client may give any deadline that fits into 64 bits as
     milliseconds."""
     return min(deadline_ms, (ABSENT - 1) // 1000) * 1000 if deadline_ms > 0 else NEVER
+
+
+def is_of_exact_value(sent):
+    return len(sent) > EXACT_AT and sent[EXACT_AT]
 
 
 cdef class Lifetime:
@@ -87,12 +97,13 @@ cdef class Lifetime:
             write = (OVERWRITE, *write[1:])
         kind = write[KIND]
         cdef bint is_change = kind == OVERWRITE or write[DEADLINE] > 0 or (kind == MODIFY and kind_of(write) == EXPIRY)
+        cdef bint has_effect = write[COMMAND] and kind != EXPECT
         if not is_applied and logged[DEADLINE] and (is_change or kind == EXPECT):
             self.note_found(logged[DEADLINE])
         elif not is_applied and logged[DEADLINE]:
             self.first_deadline = min(self.first_deadline, deadline_us(logged[DEADLINE]))
             self.complete_since = max(self.complete_since, clock)
-        if is_applied and self.created == ABSENT and write[COMMAND] and (kind == CREATE or not is_change):
+        if is_applied and self.created == ABSENT and has_effect and (kind == CREATE or not is_change):
             self.created = max(clock, self.cleared) if kind == REPLAY else clock
             self.has_no_deadline |= self.created < self.deadline <= now      # it has expired during the transaction
         if is_change and kind != REPLAY and kind != EXPECT:

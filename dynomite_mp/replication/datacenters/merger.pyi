@@ -1,10 +1,10 @@
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, final
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters.lifetime import Lifetimes
-from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.window import Window
 
@@ -70,5 +70,9 @@ class Merger:
         self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int = ..., has_expired: bool = ...
     ) -> int:
         """Ask that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
+    def awaits_value(self, entry: Arrived, key: bytes) -> bool:
+        """Return whether this shard has asked for the whole value, and the entry has not seen that request."""
+    def is_exact(self, key: bytes, marks: Mapping[bytes, Marks]) -> bool:
+        """Return whether this shard's value can have lost nothing to a late merge; see lifetime.pyx."""
     def has_no_deadline(self, key: bytes, was_absent: bool) -> bool:
         """Return whether a key that the transaction has created should have expired."""

@@ -170,6 +170,9 @@ cdef class Merger:
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
+        if merged and rival is None and deadline > self.now_ms:
+            if self.expected[key] is None or (found is not None and found.latest):
+                return [*merged, *(self.new() if found is None else found.conflicts).deadline_checks(write)]
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
@@ -226,6 +229,18 @@ cdef class Merger:
             place = asked if needed and not is_needed else place    # only that datacenter has what is missing here
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
+
+    def awaits_value(self, Arrived entry not None, bytes key):
+        cdef KeyWindow window = self.window.keys.get(key)
+        return key in self.to_want or (window is not None and window.wanted > entry.seen.get(self.own, 0))
+
+    def is_exact(self, bytes key, marks):
+        cdef KeyWindow window = self.window.keys.get(key)
+        if key in self.expected or key in self.to_want or self.missing.supplier_of(key):
+            return False            # the window does not have this transaction yet, so all its merges count as late
+        if key in marks and (marks[key].contains or marks[key].writes.keys() - {self.own}):
+            return False
+        return window is None or window.has_lost_nothing()
 
     def has_no_deadline(self, bytes key, bint was_absent):
         cdef KeyWindow window = self.window.keys.get(key) if was_absent else None

@@ -25,8 +25,6 @@ class MissingValues:
         self.keys = dict(stored or {})
         """The place that is asked, and the entry of the request. The oldest comes first."""
         self._older: dict[bytes, tuple[int, int]] = {}  # the record has no room for these
-        self.doubtful: set[bytes] = set()
-        """These keys also wait for a value, but miss no write; see Executed.doubtful. They are not stored."""
         self._size_bytes = sum(ROW_BYTES + len(key) for key in self.keys)
 
     def add(self, key: bytes, place: int, seq: int = UNLOGGED) -> None:
@@ -39,13 +37,9 @@ class MissingValues:
             if len(self._older) < OLDER_MOST:
                 self._older[oldest] = request
 
-    def doubt(self, key: bytes) -> None:
-        if len(self.doubtful) < OLDER_MOST:
-            self.doubtful.add(key)
-
     @property
     def has_any(self) -> bool:
-        return bool(self.keys or self._older or self.doubtful)
+        return bool(self.keys or self._older)
 
     def supplier_of(self, key: bytes) -> int:
         """Return the place whose value the key waits for, or 0."""
@@ -55,7 +49,6 @@ class MissingValues:
     def remove(self, keys: Iterable[bytes]) -> None:
         for key in keys if self.has_any else ():
             self._older.pop(key, None)
-            self.doubtful.discard(key)
             if self.keys.pop(key, None):
                 self._size_bytes -= ROW_BYTES + len(key)
 

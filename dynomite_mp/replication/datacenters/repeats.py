@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, Datastore, TimedWrite
-from dynomite_mp.protocol.log.entries import DEADLINE, KIND, MODIFY, OVERWRITE, REPLAY, Write, remembered
+from dynomite_mp.protocol.log.entries import DEADLINE, EXPECT, KIND, MODIFY, OVERWRITE, REPLAY, Write, remembered
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
@@ -43,10 +43,25 @@ def are_exact(datastore: Datastore, value: Sequence[Write], window: KeyWindow, i
     return all(kind == POPPED or not (kind == EXPIRY or datastore.needs_history(one, False)) for one, kind in kinds)
 
 
-def folded(datastore: Datastore, items: Sequence[Item]) -> list[TimedWrite]:
+def unexpired(datastore: Datastore, window: KeyWindow, items: Sequence[Item], now_ms: int) -> list[TimedWrite]:
+    """Return the writes without the increments of hash fields that have expired. Those would create their fields again,
+    and without a deadline."""
+    checks: dict[tuple[int, int], list[Write]] = {}
+    for item in window.items if items else ():
+        if item.write[KIND] == EXPECT:
+            checks.setdefault((item.origin, item.number), []).append(item.write)
+    kept: list[TimedWrite] = []
+    for item in items:
+        write, own = item.write, checks.get((item.origin, item.number))
+        marked = datastore.with_field_deadlines([write, *own])[0] if own else write
+        if marked == write or datastore.conflicts().merge(0, marked, 0, now_ms):
+            kept.append((item.clock, marked))
+    return kept
+
+
+def folded(datastore: Datastore, run: list[TimedWrite]) -> list[TimedWrite]:
     """Add up a long run of increments, because clients wait until all are repeated. A sum of fractions is rounded
     differently, so the caller must send its result."""
-    run: list[TimedWrite] = [(item.clock, item.write) for item in items]
     is_long = len(run) > MANY_COMMANDS and all(datastore.accumulates(write) for _, write in run)
     return datastore.folded(run) if is_long else run
 

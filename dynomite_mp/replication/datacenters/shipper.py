@@ -277,11 +277,12 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
 
 
 def sent_value(
-    key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime
-) -> Write:
+    key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime,
+    *, is_exact: bool = False,
+) -> Write:  # fmt: skip
     """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
     the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow."""
-    return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, lifetime.packed)), 0
+    return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, (*lifetime.packed, is_exact))), 0
 
 
 def result_notes(

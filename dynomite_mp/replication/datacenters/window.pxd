@@ -10,7 +10,7 @@ from dynomite_mp.replication.datacenters.lifetime cimport Lifetime
 cdef class Item:
     cdef int64_t seq                # of the entry in this shard's log
     cdef bytes key
-    cdef int64_t origin, number
+    cdef readonly int64_t origin, number
     cdef readonly int64_t clock, time       # see write_times.py
     cdef tuple shared               # its write, but the field EXPECTED may be that of another Item
     cdef object expected
@@ -58,6 +58,7 @@ cdef class KeyWindow:
     cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new)
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1
     cdef bint has_unseen(self, int64_t origin, dict seen) except -1
+    cdef bint has_lost_nothing(self) except -1
     cdef void note_accumulation(self, str label) noexcept
     cdef Py_ssize_t shorten(self) except -1
     cdef int drop_first(self) except -1

@@ -23,8 +23,8 @@ from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 from dynomite_mp.replication.log.ports import NoteKind
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND, MODIFY,
-    NEW_KEY, OVERWRITE, SENT_VALUE, REMINDER, REPLAY, CHECKPOINT, WANTED, remembered, unpack,
+    CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, EXPECT, EXPECTED, FROM_REMOTE, FROM_REMOTE_VALUE, KEYS, KIND,
+    MODIFY, NEW_KEY, OVERWRITE, SENT_VALUE, REMINDER, REPLAY, CHECKPOINT, WANTED, remembered, unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
 
@@ -192,6 +192,14 @@ cdef class KeyWindow:
 
     def unseen_value(self, dict seen not None):
         return self.value.clock if self.value is not None and self.value.is_unseen(0, seen) else 0
+
+    cdef bint has_lost_nothing(self) except -1:
+        """Return whether every merged write has taken effect, and no whole value was asked for or taken."""
+        cdef Item item
+        for item in self.items:
+            if not item.is_write or (item.shared[KIND] in (CANCELLED, WANTED) and item.expected != EMPTIED):
+                return False
+        return not self.has_skipped
 
     def has_sent_value(self, int64_t own):
         return self.value is not None and self.value.origin == own

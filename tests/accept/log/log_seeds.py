@@ -14,6 +14,7 @@ from dynomite_mp.replication.log.ports import Limits
 from tests.kit.one_node import Findings
 from tests.sim.log import (
     disasters,
+    expiring_fields,
     foundings,
     merge_histories,
     merge_matrix,
@@ -49,6 +50,7 @@ MUTANT_PLANS = {
 MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000
 WIDE = {
     "disasters": disasters.problems_of,
+    "expiring_fields": expiring_fields.problems_of,
     "foundings": foundings.problems_of,
     "merge_histories": merge_histories.problems_of,
     "merge_matrix": merge_matrix.problems_of,

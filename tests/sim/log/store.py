@@ -13,6 +13,7 @@ from dynomite_mp.datastore.position_chain import PositionChain
 from dynomite_mp.datastore.redis.store import RedisStore
 from dynomite_mp.protocol.redis.script_notes import name_of
 from tests.kit.operations import RELEASE
+from tests.sim.log.field_commands import FIELD_COMMANDS, expiring_hashes
 from tests.sim.log.store_commands import OK, Keys, Unsupported, array, bulk, number
 
 PAGE_KEYS = 7
@@ -90,6 +91,10 @@ class Store:
         if name == b"TOUCH":
             self.touched.append(words[1])
             return number(int(keys.get(words[1]) is not None))
+        if keys.has_field_deadlines and name in FIELD_COMMANDS:
+            return keys.execute(words, now_ms, 2)
+        if keys.has_field_deadlines and words == [b"INFO", b"keyspace"]:
+            return bulk(b"#\r\ndb0:subexpiry=%d\r\n" % expiring_hashes(keys))
         if name == b"HPEXPIRETIME" and isinstance(keys.get(words[1]), dict):  # its DUMP looks as if fields expired
             return b"*%d\r\n%b" % (len(words[4:]), number(-1) * len(words[4:]))
         if name in (b"CONFIG", b"FUNCTION", b"HPTTL", b"HPEXPIRETIME"):

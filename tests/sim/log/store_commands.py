@@ -40,8 +40,31 @@ class Stream(NamedTuple):
     entries: tuple[tuple[tuple[int, int], tuple[bytes, ...]], ...] = ()
 
 
+class Expiring(bytes):
+    """The value of a hash field with a deadline."""
+
+    deadline_ms = 0
+
+    def __repr__(self) -> str:
+        return repr((bytes(self), self.deadline_ms))
+
+
+def until(value: bytes, deadline_ms: int) -> bytes:
+    if not deadline_ms:
+        return bytes(value)
+    new = Expiring(value)
+    new.deadline_ms = deadline_ms
+    return new
+
+
+def deadline_of(value: bytes | None) -> int:
+    return getattr(value, "deadline_ms", 0)
+
+
 class Keys:
     """What a datastore holds."""
+
+    has_field_deadlines = False  # as from Redis 7.4; see field_commands.py
 
     def __init__(self) -> None:
         self.values: dict[bytes, Value] = {}
@@ -54,6 +77,9 @@ class Keys:
         if self.expiries.get(key, self.now_ms + 1) <= self.now_ms:
             self.delete(key)
         value = self.values.get(key)
+        if self.has_field_deadlines and isinstance(value, dict):
+            self.set(key, {field: one for field, one in value.items() if not 0 < deadline_of(one) <= self.now_ms})
+            value = self.values.get(key)
         if kind is not None and value is not None and not isinstance(value, kind):
             raise TypeError
         return value
@@ -303,7 +329,7 @@ def _hincrby(keys: Keys, key: bytes, field: bytes, step: bytes) -> bytes:
     text = (keys.get(key, dict) or {}).get(field, b"0")
     if not text.lstrip(b"-").isdigit():
         return b"-ERR hash value is not an integer\r\n"
-    _hset(keys, key, field, b"%d" % (int(text) + int(step)))
+    _hset(keys, key, field, until(b"%d" % (int(text) + int(step)), deadline_of(text)))
     return number(int(text) + int(step))
 
 
@@ -479,6 +505,8 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
         return b"-BUSYKEY Target key name already exists.\r\n"
     kind, plain = ast.literal_eval(dump.decode())
     make = next(one for one, name in TYPES.items() if name == kind)
+    if make is dict:
+        plain = [(field, until(*one) if isinstance(one, tuple) else one) for field, one in plain]
     keys.delete(key)
     keys.set(key, Stream(*plain) if make is Stream else make(plain))
     if int(ttl):
