@@ -223,7 +223,8 @@ class Status(NamedTuple):
     may_miss_prior_keys: bool = False
     """It has prior keys, which may be far fewer than the leader's. Fan-out keeps them nearly equal, so it is exempt."""
     named_from: int = 0
-    """It can name the keys of all writes from this entry on. 0 unless the leader misses some for another datacenter."""
+    """It can name the keys of all writes from this entry on. 0 unless the leader misses some for another datacenter,
+    or it is an empty cache without a leader."""
 
     @property
     def soundness(self) -> tuple[Position, Position]:

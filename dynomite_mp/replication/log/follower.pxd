@@ -18,6 +18,7 @@ cdef class Follower:
     cdef public object _copier, _source, _name, _hand_over, _unapplied, epoch
     cdef public str leader
     cdef public bint is_matched
+    cdef bint _has_kept_origins
     cdef int64_t _received, _round, _commit, _keep_from, _acked_clean, _acked_last, _acked_round
     cdef double _asked_ms, _resumed_ms, _trimmed_ms
 

@@ -30,7 +30,7 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.hand_over import HandOver
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites, drops_commits
-from dynomite_mp.replication.log.rebase import FIRST_BEHIND_KEYS, adopt, trim
+from dynomite_mp.replication.log.rebase import FIRST_BEHIND_KEYS, adopt, keep_origins, trim
 from dynomite_mp.replication.log.saved_values import keeps_prior_values
 from dynomite_mp.replication.log.shards import Shard
 
@@ -68,6 +68,7 @@ class Follower:
         self._asked_ms = self._resumed_ms = self._trimmed_ms = -1e9
         self._hand_over: HandOver | None = None
         self._has_handed_over = self._has_skipped = False
+        self._has_kept_origins = False  # since its log was last matched, which may have cut it
         self._has_keys: bool | None = None  # known just before a sync
         self._joined = LogInfo(epoch, (), 0, 0, 0)  # the leader's log when this replica began to follow it
         self._unapplied: deque[bytes] = deque()
@@ -139,6 +140,7 @@ class Follower:
         if copy.dirty and ALL_KEYS in copy.dirty:
             self._ask_again()
             return None
+        self._has_kept_origins = self._has_kept_origins or keep_origins(self._env, copy)
         clean, last = copy.clean, copy.log.last
         assert clean <= last and copy.commit <= last
         assert self._received == last + len(self._unapplied)
@@ -308,7 +310,7 @@ class Follower:
         self._copier.stop()
 
     def _start(self, log_info: LogInfo) -> None:
-        self._joined, self._received = log_info, self._copy.log.last
+        self._joined, self._received, self._has_kept_origins = log_info, self._copy.log.last, False
         self._unapplied.clear()
         self._copier.follow(self.leader, log_info)
         self._env.has_update |= self.needs_sync

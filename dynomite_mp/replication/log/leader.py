@@ -38,22 +38,20 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Peering
+from dynomite_mp.replication.log import rebase
 from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batch import Answer, Batch, Unanswered
 from dynomite_mp.replication.log.batches import Batches
 from dynomite_mp.replication.log.bulk import ENTRIES, VALUES
-from dynomite_mp.replication.log.entry_log import ALL_KEYS
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import EXPIRED, LocalCopy
 from dynomite_mp.replication.log.outboxes import OutboxHistory
 from dynomite_mp.replication.log.progress import Progress
-from dynomite_mp.replication.log.rebase import continue_empty, has_unsent_entries, read_origins, rebase, trim
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 
 log = logging.getLogger("dynomite_mp.io")
 
 LATE_MS: Final = 8
-CHECKPOINTED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
 OVERTAKING_MOST: Final = 4096
 FORGET_MS: Final = 1000
 STUCK_SHARE: Final = 0.2  # of a request's timeout; well before the leader is replaced
@@ -156,7 +154,7 @@ class Leader:
             self._batches.forget_old()
             if self.exchange is not None:
                 self.exchange.forget_old()
-            trim(self._env, self._copy, min(self._keep_from(), self._source.keep_from))
+            rebase.trim(self._env, self._copy, min(self._keep_from(), self._source.keep_from))
         self._copy.log.compact(bool(self._batches.waiting))
         if self.is_elected and self._copy.dirty:
             return self._checkpoint()
@@ -187,12 +185,12 @@ class Leader:
     def _begin(self) -> Job[None]:
         copy, env = self._copy, self._env
         if not copy.has_position and (copy.remains or not self.is_elected):
-            yield from read_origins(copy)
+            yield from rebase.read_origins(copy)
         if self.is_elected:
-            yield from continue_empty(self._env, copy, self.term)
+            yield from rebase.continue_empty(env, copy, self.term)
             has_lost_position = not copy.has_position
-            needs_rebase = has_lost_position or ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
-            if (needs_rebase or has_unsent_entries(env, copy)) and not (yield from rebase(env, copy, self._source)):
+            needs_rebase = has_lost_position or rebase.is_due(env, copy)
+            if needs_rebase and not (yield from rebase.rebase(env, copy, self._source)):
                 return
             if self.exchange is not None:
                 yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)
@@ -203,8 +201,8 @@ class Leader:
                 copy.promise(has_prior_keys=False, base=self._env.host.nonce())
                 yield from copy.save()
             copy.promise(remembers=True)
-        self._first = copy.log.last + (not self.is_elected)
-        self._answered = copy.log.last
+        rebase.keep_origins(env, copy)
+        self._first, self._answered = copy.log.last + (not self.is_elected), copy.log.last
         for member in self._followers if self.is_elected else ():
             self.on_follow(member)
         self._env.has_update = True

@@ -5,6 +5,7 @@ entries into the table of changed keys, so that it can still order the writes of
 
 An empty cache with other datacenters continues its log instead, as if it had evicted all items. A new log would drop
 the deletions and overwrites that those datacenters are missing, and would copy their outdated items back.
+The record is lost with the items, so the files must give the origins before the replica acknowledges a write.
 """
 
 import logging
@@ -16,22 +17,42 @@ from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains, Role, isolated_term, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
-from dynomite_mp.replication.log.entry_log import EntryLog
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, EntryLog
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
+from dynomite_mp.replication.log.stored_state import ORIGINS
 
 log = logging.getLogger("dynomite_mp.io")
 
 RETRIED_ENTRIES: Final = 10_000
+CHECKPOINTED_KEYS_MOST: Final = 10_000  # with more dirty keys, a full sync of the followers is the cheaper way
 FIRST_BEHIND_KEYS: Final = 2
 """The first entry of a log that starts from existing keys. Those keys take the place of entry 1."""
 
 
 def trim(env: Environment, copy: LocalCopy, keep_from: int) -> None:
-    """Drop old entries. A cache saves the origins, because it can lose its record with its items."""
+    """Drop old entries."""
     copy.log.trim(min(keep_from, copy.commit + 1), env.limits.recent_bytes, env.limits.log_bytes)
-    if env.remote and copy.datastore.flush_rules and copy.contents is Contents.EXACT and not copy.dirty:
+    keep_origins(env, copy)
+
+
+def keep_origins(env: Environment, copy: LocalCopy) -> bool:
+    """Save the origins that `continue_empty` needs. Return False while they may not be those of the log's end."""
+    if not (env.remote and copy.datastore.flush_rules):
+        return True
+    if is_exact := copy.contents is Contents.EXACT and ORIGINS not in copy.dirty:
         copy.log.save_origins(copy.origins)
+    return is_exact
+
+
+def _known_origins(entries: EntryLog) -> tuple[int, dict[int, int]] | None:
+    """Return an entry, and the origins to which those of the later entries must be added.
+
+    A rollback or a power failure can cost the saved origins. The first entry of an epoch then replaces them, because
+    it has all origins. The oldest term may have begun before its first known entry."""
+    starts = (first for term, first in entries.terms[1:] if role_of(term) is Role.LEADER)
+    start = 1 if entries.first == 1 else max(starts, default=0)
+    return entries.saved_origins() or ((start - 1, {}) if start >= entries.first else None)
 
 
 def read_origins(copy: LocalCopy) -> Job[None]:
@@ -41,10 +62,16 @@ def read_origins(copy: LocalCopy) -> Job[None]:
         yield from copy.datastore.pause()
 
 
+def is_empty_cache(env: Environment, copy: LocalCopy) -> bool:
+    """Return whether the replica would continue its log as a leader. Only that log then has the writes that another
+    datacenter is missing, so an election prefers the one that reaches back furthest."""
+    is_empty = copy.contents is Contents.LOST and not copy.remains and copy.ballot.empty_at <= copy.log.last
+    return is_empty and bool(env.remote and copy.datastore.flush_rules)
+
+
 def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
     """Give an empty cache the position of its log's end. A catch-up then adds the items."""
-    is_empty = copy.contents is Contents.LOST and not copy.remains and copy.ballot.empty_at <= copy.log.last
-    if not (is_empty and env.remote and copy.datastore.flush_rules and (saved := copy.log.saved_origins())):
+    if not (is_empty_cache(env, copy) and (saved := _known_origins(copy.log))):
         return
     seq, copy.origins = saved
     for page in copy.log.pages(seq):
@@ -57,6 +84,11 @@ def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
     copy.origins = copy.origins_with(({slot(Slot.EXPIRED): epoch << SEQ_BITS | copy.log.last + 1},))
     copy.contents = Contents.EXACT
     yield from copy.save()
+
+
+def is_due(env: Environment, copy: LocalCopy) -> bool:
+    """Return whether a new leader needs a rebase although it has a position."""
+    return ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST or has_unsent_entries(env, copy)
 
 
 def has_unsent_entries(env: Environment, copy: LocalCopy) -> bool:

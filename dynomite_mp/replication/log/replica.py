@@ -73,6 +73,7 @@ from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.lost_writes import LostWrites
 from dynomite_mp.replication.log.missing_entries import MissingEntries
+from dynomite_mp.replication.log.rebase import is_empty_cache
 from dynomite_mp.replication.log.shards import Shard, has_generation
 from dynomite_mp.replication.log.strays import Strays
 
@@ -147,6 +148,7 @@ class Replica(Jobs):
         copy, role = self.copy, self.role
         ballot = copy.ballot
         unmerged = copy.log.last + 1 - ballot.unmerged_from if ballot.unmerged_from else 0
+        compares_backlogs = self._compares_backlogs or (not self._leader and is_empty_cache(self._env, copy))
         status = Status(
             ballot.log_id, ballot.epoch, self._leader, 0, copy.position, copy.acknowledged,
             copy.log.position_at(copy.commit), copy.contents, bool(copy.dirty), self._is_open and not self.is_resting,
@@ -156,7 +158,7 @@ class Replica(Jobs):
             is_member=ballot.is_member, can_vote=copy.can_promise, is_reading=self.source.is_reading,
             may_have_evicted=ballot.may_have_evicted or self._evicts, may_predate_shard=self._may_predate_shard,
             likely=copy.likely, may_miss_prior_keys=ballot.has_prior_keys and self._needs_founder,
-            named_from=copy.log.indexed_after + 1 if self._compares_backlogs else 0,
+            named_from=copy.log.indexed_after + 1 if compares_backlogs else 0,
         )  # fmt: skip
         if self._is_open and not self._leader:
             whole = copy.log.detached or copy.log

@@ -15,7 +15,7 @@ with_datacenters = pytest.mark.parametrize("remote", [(), [(1, 1)]], ids=["one d
 
 @pytest.fixture(autouse=True)
 def _few_checkpointed_keys(monkeypatch):
-    monkeypatch.setattr("dynomite_mp.replication.log.leader.CHECKPOINTED_KEYS_MOST", 10)
+    monkeypatch.setattr("dynomite_mp.replication.log.rebase.CHECKPOINTED_KEYS_MOST", 10)
 
 
 def with_stale_replica(seed, remote=()):
