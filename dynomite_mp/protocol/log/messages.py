@@ -298,6 +298,8 @@ class LogInfo(NamedTuple):
     has_lost_writes: bool = False
     empty_at: int = 0
     """That of the leader's ballot."""
+    epoch_ids: dict[int, int] = {}
+    """Of the epochs among `terms`, as far as the leader knows them; see EntryLog."""
 
 
 class Append(NamedTuple):
@@ -454,6 +456,8 @@ class FetchEntries(NamedTuple):
     after: Position
     base: int
     """That of the sender's ballot."""
+    epoch_ids: dict[int, int] = {}
+    """As in LogInfo."""
 
 
 class Entries(NamedTuple):
@@ -461,6 +465,8 @@ class Entries(NamedTuple):
     entries: Sequence[bytes]
     """Empty: this log does not continue the other one."""
     commit: int
+    epoch_ids: dict[int, int] = {}
+    """As in LogInfo."""
 
 
 Message = (

@@ -74,5 +74,7 @@ class Campaign:
     """It has skipped epochs; see election.fencing_epoch."""
     end_ms: float
     """By the ElectionClock."""
+    epoch_id: int
+    """A random number; see EntryLog."""
     asked_ms: float = -math.inf
     votes: dict[str, Status] = field(default_factory=dict)

@@ -12,6 +12,7 @@ cpdef list overwrites_in(entries)
 cdef class EntryLog:
     cdef public object _disk, _records, changes, was_damaged, was_emptied, _table_bytes, detached, is_pinned
     cdef public list terms
+    cdef public dict epoch_ids
     cdef public int64_t last
     cdef int64_t _first_with_room, _appended_bytes
 

@@ -1,13 +1,13 @@
 """A replica's log: its entries, the term in which each was made, and the keys of the entries that it had no room for.
 
 Invariants:
-- log matching: two logs that have an entry with the same term and sequence number are equal up to it;
+- log matching: two logs that have an entry with the same term, epoch id and sequence number are equal up to it;
 - unless the disk is full, an entry that somebody needs leaves the log only when the table of changed keys has its keys.
 """
 
 import logging
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from operator import itemgetter
@@ -88,7 +88,11 @@ def shared_through(terms: Sequence[tuple[int, int]], seen: Position) -> int:
 
 class EntryLog:
     """`was_damaged`: at the start, the files did not have all that had been written to them. `was_emptied`: they
-    had lost all their entries."""
+    had lost all their entries.
+
+    `epoch_ids` has the random number that each epoch's winner has drawn. A majority whose disks were rolled back
+    unnoticed elects a leader for the same epoch again, and only the id tells the two apart. An epoch has no id if it is
+    from release 0.3.0 or from a topology change, or if the file was lost. It then matches any epoch with its number."""
 
     def __init__(self, disk: Disk, datastore: Datastore | None = None) -> None:
         self._disk = disk
@@ -100,7 +104,9 @@ class EntryLog:
         self.detached: EntryLog | None = None  # reads the entries that are still in the files
         self.is_pinned = False  # its entries are being saved, so a full disk removes none
         stored = unsealed(disk.load("terms"))
-        self.terms: Terms = [(term, first) for term, first in stored or () if first <= self.last]
+        rows = [(*row, 0)[:3] for row in stored or ()]  # release 0.3.0 stored no ids
+        self.terms: Terms = [(term, first) for term, first, _ in rows if first <= self.last]
+        self.epoch_ids: dict[int, int] = {term: own for term, first, own in rows if own and first <= self.last}
         newest = self.read(self.last, 0)
         self.was_emptied = bool(stored and not self.last)
         self.was_damaged = self._records.was_damaged or self.was_emptied
@@ -129,7 +135,7 @@ class EntryLog:
             if first == self.first:  # else a damaged entry has shortened the log meanwhile
                 break
         if found:
-            self.terms = found
+            self.terms, self.epoch_ids = found, {}
             with suppress(OSError):  # on a full disk, the next start finds them again
                 self._save(found)
         else:
@@ -167,10 +173,21 @@ class EntryLog:
         """Return the entry's number for other datacenters. It rises even if a sequence number is used again."""
         return self.position_at(seq)[EPOCH] << SEQ_BITS | seq
 
-    def common(self, terms: Sequence[tuple[int, int]], last: int) -> int:
+    def common(self, terms: Sequence[tuple[int, int]], last: int, epoch_ids: Mapping[int, int]) -> int:
         """Return the last entry that this log shares with another."""
         theirs, ours = _ends(terms, last), _ends(self.terms, self.last)
-        return next((min(end, theirs[term]) for term, end in reversed(ours.items()) if term in theirs), 0)
+        shared = (term for term in reversed(ours) if term in theirs and self.is_same_epoch(term, epoch_ids))
+        return next((min(ours[term], theirs[term]) for term in shared), 0)
+
+    def is_same_epoch(self, term: int, epoch_ids: Mapping[int, int]) -> bool:
+        return term not in epoch_ids or self.epoch_ids.get(term) in (None, epoch_ids[term])
+
+    def take_epoch_ids(self, epoch_ids: Mapping[int, int]) -> None:
+        """Take the ids of a log that continues this one. Each is stored with the first entry of its epoch."""
+        own = {term: self.epoch_ids[term] for term, _ in self.terms if term in self.epoch_ids}
+        self.epoch_ids = {**epoch_ids, **own}
+        if any(term in epoch_ids and term not in own for term, _ in self.terms):
+            self._save(self.terms)
 
     def check_room(self) -> None:
         """Raise OSError unless the entries of another transaction can be appended."""
@@ -227,9 +244,10 @@ class EntryLog:
         self.terms = [(term, first) for term, first in self.terms if first <= last]
         self._save(self.terms)
 
-    def reset(self, terms: Sequence[tuple[int, int]], last: int) -> None:
+    def reset(self, terms: Sequence[tuple[int, int]], last: int, epoch_ids: Mapping[int, int] = {}) -> None:
         """Drop all entries and continue behind `last`."""
         self.changes.reset(0)
+        self.epoch_ids = dict(epoch_ids)
         self._drop_entries(terms, last)
 
     def detach(self, last: int) -> None:
@@ -237,11 +255,12 @@ class EntryLog:
         self.changes.reset(0)
         whole = self.detached = EntryLog.__new__(EntryLog)
         whole._records, whole.terms, whole.last, whole.detached = self._records, self.terms, self.last, None
+        whole.epoch_ids = self.epoch_ids
         self.terms, self.last, self._first_with_room = [one for one in self.terms if one[FIRST_SEQ] <= last], last, 0
 
     def drop_detached(self) -> None:
         if self.detached is not None:
-            self.reset(self.terms, self.last)
+            self.reset(self.terms, self.last, self.epoch_ids)
 
     def attach(self) -> None:
         if self.detached is not None:
@@ -378,7 +397,8 @@ class EntryLog:
                 self._disk.save("origins", sealed((self.term, self.last, origins)), sync=False)
 
     def _save(self, terms: Terms) -> None:
-        self._disk.save("terms", sealed(terms), sync=False)
+        rows = [(term, first, self.epoch_ids.get(term, 0)) for term, first in terms]
+        self._disk.save("terms", sealed(rows), sync=False)
 
 
 def _ends(terms: Sequence[tuple[int, int]], last: int) -> dict[int, int]:

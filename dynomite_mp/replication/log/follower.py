@@ -234,7 +234,7 @@ class Follower:
             return None
         if copy.contents is Contents.UNKNOWN and not copy.log.last and log_info.first == FIRST_BEHIND_KEYS:
             return adopt(copy, log_info.terms)
-        fork = copy.log.common(log_info.terms, log_info.last)
+        fork = copy.log.common(log_info.terms, log_info.last, log_info.epoch_ids)
         if log_info.empty_at not in (0, copy.ballot.empty_at):  # the former owners ask whichever replica leads later
             has_lost_writes = log_info.has_lost_writes or copy.ballot.has_lost_writes
             copy.promise(empty_at=log_info.empty_at, has_lost_writes=has_lost_writes)
@@ -310,6 +310,7 @@ class Follower:
         self._copier.stop()
 
     def _start(self, log_info: LogInfo) -> None:
+        self._copy.log.take_epoch_ids(log_info.epoch_ids)
         self._joined, self._received, self._has_kept_origins = log_info, self._copy.log.last, False
         self._unapplied.clear()
         self._copier.follow(self.leader, log_info)
@@ -351,11 +352,11 @@ class Follower:
         self._source.end_scans()
         copy.commit, copy.origins, copy.expired_ms = 0, {}, 0 if is_full else copy.expired_ms
         yield from copy.save()
-        fork = copy.log.common(log_info.terms, log_info.last)
+        fork = copy.log.common(log_info.terms, log_info.last, log_info.epoch_ids)
         if (is_emptied or copy.datastore.flush_rules) and fork and fork + 1 >= max(log_info.first, copy.log.first):
             copy.log.truncate(fork)
         else:
-            copy.log.reset(log_info.terms, log_info.last)
+            copy.log.reset(log_info.terms, log_info.last, log_info.epoch_ids)
         self._lower_unmerged(copy.log.last)
         merged_through = log_info.last if copy.ballot.has_prior_keys else copy.ballot.merged_through
         copy.promise(base=log_info.base, has_prior_keys=False, merged_through=merged_through)

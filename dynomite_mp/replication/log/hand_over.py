@@ -107,7 +107,7 @@ class HandOver:
         self._values.set_leader(leader, epoch)
         after = max(fork, ballot.unmerged_from - 1) if ballot.unmerged_from else copy.log.last
         term, seq = ballot.copied
-        self._unsure_through = copy.log.common([(term, seq)], seq) if fork + 1 < log_info.first else 0
+        self._unsure_through = copy.log.common([(term, seq)], seq, {}) if fork + 1 < log_info.first else 0
         self.has_skipped = after < self._unsure_through and fork < known_after  # writes that its log has
         if self.has_skipped:
             env.host.count("log_incomplete_merges")

@@ -319,7 +319,7 @@ class Leader:
             self._drop([member])
             entries, ballot = self._copy.log, self._copy.ballot
             bounds, losses = (entries.terms, entries.first, entries.last), (ballot.has_lost_writes, ballot.empty_at)
-            log_info = LogInfo(self.term, *bounds, number, ballot.base, entries.known_after, *losses)
+            log_info = LogInfo(self.term, *bounds, number, ballot.base, entries.known_after, *losses, entries.epoch_ids)
             self._env.bulk.cancel(member, (self._name, ENTRIES))
             self._env.send(member, self._name, log_info)
 

@@ -40,7 +40,7 @@ class LostWrites:
         whole = self._copy.log.detached or self._copy.log
         is_fenced = leader.epoch >= whole.position_at(whole.last)[EPOCH] + FENCE_EPOCHS  # by an unclean election
         may_lose = is_fenced or self._copy.ballot.has_lost_writes or leader.has_lost_writes or not hands_over
-        fork = whole.common(leader.terms, leader.last)
+        fork = whole.common(leader.terms, leader.last, leader.epoch_ids)
         # A leader that has started its log anew keeps its terms, but may have neither their entries nor their writes.
         starts = (first for term, first in leader.terms if role_of(term) is Role.ISOLATED_LEADER)
         is_anew = leader.has_lost_writes and any(fork < first < leader.first for first in starts)

@@ -55,7 +55,7 @@ class MissingEntries:
         self.source = max(able, key=ends.__getitem__) if able and self._can_apply else ""
         if self.source and not is_busy and (self.source != before or env.now_ms > self._asked_ms + env.heartbeat_ms):
             self._asked_ms = env.now_ms
-            env.send(self.source, copy.name, FetchEntries(self._end, copy.ballot.base))
+            env.send(self.source, copy.name, FetchEntries(self._end, copy.ballot.base, copy.log.epoch_ids))
         return bool(self.source)
 
     def stop(self) -> None:
@@ -71,8 +71,9 @@ class MissingEntries:
         count = whole.position_at(whole.last)[SEQ] - seq
         count = min(count, copy.commit - seq) if seq < copy.commit else count  # the others may be uncommitted
         continues = count > 0 and whole.term_at(seq) == term and copy.ballot.base == fetch.base
+        continues = continues and whole.is_same_epoch(term, fetch.epoch_ids)
         packed = whole.read(seq + 1)[:count] if continues else []
-        self._env.send(member, copy.name, Entries(fetch.after, packed, copy.commit))
+        self._env.send(member, copy.name, Entries(fetch.after, packed, copy.commit, whole.epoch_ids))
 
     def accepts(self, sender: str, message: Entries) -> bool:
         """Return whether the answer has entries to apply now. A refusal stands although the log has grown since,
@@ -85,6 +86,7 @@ class MissingEntries:
     def apply(self, message: Entries) -> Job[None]:
         copy, entries = self._copy, [entry_of(one) for one in message.entries]
         yield from copy.before_replay(entries) if entries[0].seq > message.commit else ()
+        copy.log.take_epoch_ids(message.epoch_ids)
         yield from copy.apply(entries, message.entries, False)
         copy.commit, self._asked_ms = max(copy.commit, entries[-1].commit), -math.inf
         self._refused.clear()  # a trimmed log may continue from here

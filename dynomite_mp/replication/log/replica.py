@@ -933,8 +933,9 @@ class Replica(Jobs):
         self._enter(epoch, self._env.me, is_member=True, remembers=remembers)
         if self.copy.position == START:
             self._note_prior_keys()
-        end_ms = self._election.now_ms + (2 + self._host.nonce() % 100 / 50) * self._election.period_ms
-        self._campaign, self._may_stand_ms = Campaign(is_fencing, end_ms), None
+        nonce = self._host.nonce()
+        end_ms = self._election.now_ms + (2 + nonce % 100 / 50) * self._election.period_ms
+        self._campaign, self._may_stand_ms = Campaign(is_fencing, end_ms, nonce), None
         self._ask_for_votes(self._campaign)
 
     def _ask_for_votes(self, campaign: Campaign) -> None:
@@ -985,6 +986,7 @@ class Replica(Jobs):
             self._host.count("log_elections")
             self._campaign = None
             self.copy.log.drop_detached()
+            self.copy.log.take_epoch_ids({epoch: campaign.epoch_id})
             parts = self._env, self.shard, self.copy, self.source, epoch
             self._set_role(leader := InterimLeader(*parts, successor) if successor else Leader(*parts))
             logged = own._replace(position=self.copy.log.position_at(self.copy.log.last))  # an empty cache goes by that

@@ -88,7 +88,7 @@ def test_a_log_goes_on_just_after_a_rebase():
 
 def test_an_isolated_leader_continues_a_log_that_has_begun_behind_a_record():
     """A topology change stores a record and no entry. The loss of all entries has the same result."""
-    world, own, remote = with_old_items(3)
+    world, own, _ = with_old_items(3)
     for machine in own:
         partition(world, [machine.member])
     restart(own, lambda _, machine: machine.disks.clear())
