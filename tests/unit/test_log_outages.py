@@ -7,6 +7,7 @@ import pytest
 from tests.sim.log import overflows
 from tests.sim.log.mutants import DATACENTER_MUTANTS
 from tests.sim.log.outages import OverlappingOutage, problems_of
+from tests.sim.log.survival import Key
 
 SEEDS_AT_ONCE = 4
 MUTANT_SEEDS = 100
@@ -88,3 +89,35 @@ def test_a_write_survives_if_two_datacenters_are_rolled_back_while_the_third_is_
 def test_no_shard_sends_a_copied_value_that_waits_for_a_result_from_an_absent_datacenter():
     faults = "rolled_back", "rolled_back", "power", "restored", "datacenter"
     assert not problems_of(3070, faults, 3, OverlappingOutage)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(598, id="the majority repeats an epoch"),
+        pytest.param(396, id="the majority wins without the only replica that has a write"),
+        pytest.param(111, id="a held write arrives after the last copy of the one before it is lost"),
+    ],
+)
+def test_an_unnoticed_rollback_loses_only_what_the_manual_names(seed):
+    assert not (problems := problems_of(seed)), "\n".join(problems)
+
+
+def test_the_value_of_a_minority_is_excused_only_after_an_unnoticed_rollback_and_a_report():
+    key, held = Key(b"s", [None, b"1", b"2", b"3"], least=3), {("dc1", 2): [b"2", b"2", b"3"]}
+    key.excuse(held)
+    assert not key.allows(b"2", {"dc1"})
+    key.rolled_back.add("dc1")
+    key.excuse(held | {("dc2", 1): [b"3"]})
+    assert not key.allows(b"2", {"dc1"})
+    key.excuse(held)
+    assert key.allows(b"2", {"dc1"}) and not key.allows(b"2", {"dc2"}) and not key.allows(b"1", {"dc1"})
+
+
+def test_a_list_may_skip_only_an_element_that_no_replica_has():
+    key = Key(b"l", [None, [1], [1, 2], [1, 2, 3]], least=3)
+    key.excuse({("dc1", 1): [[1, 2]]})
+    assert not key.allows([1, 3], ())
+    key.least = 3
+    key.excuse({("dc1", 1): [[1]]})
+    assert key.allows([1, 3], ()) and not key.allows([2, 3], ()) and not key.allows([1, 3, 2], ())

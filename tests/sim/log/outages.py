@@ -4,7 +4,7 @@ Each seed draws one to three datacenters, limits, a link and a subset of the fau
 does what `recover` offers. The run then asserts:
 
     survival   a key whose writes were not concurrent has its last acknowledged value, unless a fault left no whole
-               replica with that value, or the operator has given it up
+               replica with that value, or the operator has given it up; survival.py has the exact rules
     progress   all racks of all datacenters are equal within a bound, and so are the survivors of a lost datacenter
     honesty    whenever the shards report nothing for longer than a merge takes, the racks are equal; a datacenter that
                began empty serves no client before it has all keys
@@ -16,7 +16,6 @@ the machines and shards of its world whenever it needs them, so they may change.
 
 import itertools
 import traceback
-from dataclasses import dataclass
 from random import Random
 
 from dynomite_mp.protocol.log.entries import RESERVED
@@ -31,6 +30,7 @@ from tests.kit.operations import Outcome, Transaction
 from . import runs
 from .datacenters import REMOTE_FAULTS, WRITES, datacenter_of, differ
 from .disasters import DAMAGES
+from .survival import Key
 from .world import Link, World
 
 SHAPES = [(1, 1)] * 6 + [(1, 2), (1, 2), (1, 3), (2, 1), (3, 1), (3, 1)]
@@ -38,19 +38,6 @@ MACHINES_MOST = 6
 SETTLE_S, QUIET_S = 60, 1.3
 KEYS, SHARED_KEYS = 24, 2
 THINK_MS = 350
-
-
-@dataclass
-class Key:
-    """A key that gets its next write only when every replica has the last one, so none is concurrent."""
-
-    name: bytes
-    values: list
-    """All that it may have had, oldest first. None: it is missing."""
-    least: int = 0
-    """The oldest of those that it may have at the end."""
-    is_busy: bool = False
-    is_judged: bool = True
 
 
 def _changed(key, rng, unique):
@@ -90,6 +77,8 @@ def _damaged(name, *, is_datacenter=False, is_noticed=True):
         run.damage(machines, DAMAGES[name])
         for disk in (disk for one in machines for disk in one.disks.values()):
             disk.is_copy &= is_noticed
+        if not is_noticed:
+            run.note_rollback(machine.datacenter)
 
         def end():
             run.switch_on(machines)
@@ -194,7 +183,7 @@ class Outage:
         is_free = key.is_judged and not key.is_busy and key.least == len(key.values) - 1 and self.rng.random() < 0.7
         if is_free and all(one.store.keys.values.get(key.name) == key.values[-1] for one, _ in self._holders(key)):
             words, value = _changed(key, self.rng, unique)
-            key.values, key.is_busy = [*key.values, value], True
+            key.begin_write(value)
         else:
             kind, key = self.rng.choice(self._kinds), None
             words = WRITES[kind](self.rng, f"{kind}:{self.rng.randrange(SHARED_KEYS)}", f"v{unique}")
@@ -250,13 +239,17 @@ class Outage:
                 machine.is_store_up = True
                 machine.start()
 
+    def note_rollback(self, datacenter):
+        for key in self.keys:
+            key.rolled_back.add(datacenter)
+            self._excuse(key)
+
     def _excuse(self, key):
-        """A key may return to the newest value that a whole replica has."""
-        held = [one.store.keys.values.get(key.name) for one, shard in self._holders(key) if is_filled(one, shard)]
-        if key.values[key.least] is None and None in held and len(set(map(repr, held))) == 1:
-            return
-        if not any(value in held for value in key.values[key.least :] if value is not None):
-            key.least = 0  # a missing key does not show which deletion a replica has
+        held = {}
+        for one, shard in self._holders(key):
+            if is_filled(one, shard):
+                held.setdefault((one.datacenter, shard.majority), []).append(one.store.keys.values.get(key.name))
+        key.excuse(held)
 
     # ---- the operator
 
@@ -355,7 +348,8 @@ class Outage:
         world = self.world
         for key in (one for one in self.keys if one.is_judged):
             value = self._holders(key)[0][0].store.keys.values.get(key.name)
-            if value not in key.values[key.least :]:
+            replicas = ((one, one.node.replicas[shard.name]) for one, shard in self._holders(key))
+            if not key.allows(value, {one.datacenter for one, own in replicas if own.copy.ballot.has_lost_writes}):
                 self.problems.append(f"{key.name!r} is {value}, and not {key.values[key.least :]} of {key.values}")
         for machine in world.machines.values():
             for disk in (one for one in machine.disks.values() if "entries" in one.logs):
