@@ -443,6 +443,7 @@ cdef class RedisExecutor:
                 continue
             if reply[0] == c'*' and misses_field(command, expected, reply):
                 failed += keys
+                doubtful += keys
             if reply[0] == c'-':
                 failed += () if reply.startswith(NO_EFFECT) else keys
             elif kind == OVERWRITE and not command.endswith(b"ABSTTL\r\n"):

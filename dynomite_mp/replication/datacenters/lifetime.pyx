@@ -87,7 +87,8 @@ cdef class Lifetime:
         if self.created < self.deadline <= now:
             self.complete_since, self.cleared = max(self.complete_since, self.deadline), self.deadline
         elif self.created != ABSENT:    # it was emptied, or has expired at a deadline that is not in the window
-            self.complete_since, self.deadline = now, self.deadline if self.deadline <= now else NEVER
+            self.complete_since = now
+            self.deadline = self.deadline if self.deadline <= now or self.has_no_deadline else NEVER
         self.created = ABSENT
 
     cdef int note(self, tuple logged, int64_t clock, int64_t now, kind_of) except -1:

@@ -170,7 +170,7 @@ cdef class Merger:
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
-        if merged and rival is None and deadline > self.now_ms:
+        if merged is not None and rival is None and deadline > self.now_ms:
             if self.expected[key] is None or (found is not None and found.latest):
                 return [*merged, *(self.new() if found is None else found.conflicts).deadline_checks(write)]
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
