@@ -54,13 +54,14 @@ from dynomite_mp.replication.datacenters.origins import (
     sync_number,
     sync_of,
 )
+from dynomite_mp.replication.datacenters.own_forks import OwnForks
 from dynomite_mp.replication.datacenters.positions import START, Positions
+from dynomite_mp.replication.datacenters.received_entries import ReceivedEntries
 from dynomite_mp.replication.datacenters.receiver_forks import ReceiverForks
 from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes, wanted
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of
-from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -91,15 +92,12 @@ class Peering:
         self._unconfirmed = {name: UnconfirmedKeys(copy.log) for name in env.remote}
         self._held: dict[int, deque[Asked]] = {}  # by origin
         self._released: dict[int, int] = {}  # by origin: the number of the last one
-        self._arrived: dict[int, int] = {}  # Slot.NUMBER and CLOCK; a held entry reveals its sender's rollback too
+        self._received, self._own_forks = ReceivedEntries(copy), OwnForks(copy, positions, self.shippers)
         self._complete: Seen = {}  # it has all writes up to these numbers, because no entry before the next one is sent
         self._repeated: list[Asked] = []  # they are merged already, and only need a reply
         self._awaiting: list[Asked] = []
         self._has_begun = self.fills_alone = False
         self._begins_with = self._last_page = 0  # entries
-        self._fork: int | None = None  # another datacenter has merged other entries behind this one
-        self._inherited = copy.log.last  # the last entry of earlier leaders
-        self._exposed = copy.log.last  # no other datacenter has heard of the entries behind this one
         self.is_behind = len(shard.members) == 1 or (self._is_cache and not copy.has_position)
         self._missed, self._may_miss_writes = MissedWrites(copy, self.catch_up, self.shippers), False
 
@@ -129,7 +127,7 @@ class Peering:
 
     def new_origins(self) -> dict[int, int] | None:
         """Return origins if the leader must now send an entry with them."""
-        if self._fork is None:
+        if not self._has_fork:
             has_named_entry = self._supplier.has_named_entry or any(one.has_skipped for one in self.shippers)
             self._supplier.has_named_entry = False
             for shipper in self.shippers:
@@ -140,12 +138,11 @@ class Peering:
             is_due = (has_named_entry and not has_sent_last) or self._entry_clock.needs_entry
             return {} if is_due or self.repeated_requests() else None
         log.warning("shard %s: another datacenter has writes that this one has lost; they are copied back", self._name)
-        is_exposed = len(self.shippers) > 1 and self._exposed > self._fork
-        origins = rollbacks.renewed(self._copy, self._positions, self._fork, is_exposed=is_exposed)
-        self._fork, self._begins_with = None, self._copy.log.last + 1
+        self._own_forks.renew()
+        self._begins_with = self._copy.log.last + 1
         self.history.reset()
         self.catch_up.restart()
-        return origins
+        return {}
 
     def now_us(self) -> int:
         return self._entry_clock.read(self._clock)
@@ -169,7 +166,8 @@ class Peering:
         return entry._replace(clock=self._clock, seen=seen, is_sent=is_sent)
 
     def status(self) -> RemoteStatus:
-        origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET} | self._arrived
+        origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
+        origins |= self._received.origins
         reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
         sent, states = self._copy.log.number_of(self.last_sent), (self._positions.first, self.catch_up.state)
         return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind, *states)
@@ -197,7 +195,7 @@ class Peering:
             shipper.find_receiver()
             if shipper.status and self._copy.ballot.log_id:
                 self.flushes.hear(shipper.status.origins, shipper.status.origins)
-                self._check_position(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
+                self._find_forks(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
         self._check_missed_writes()
         if before != self._standing:
@@ -206,29 +204,19 @@ class Peering:
                 self._entry_clock.announce()
         self.ship()
 
-    def _check_position(self, status: RemoteStatus, *, is_new: bool) -> None:
-        """Notice a rollback of which the shard's replicas know nothing."""
-        entries = self._copy.log
-        is_ahead = self._positions.last_held(status.origins, self._positions.origin) > entries.number_of(entries.last)
-        fork = self._positions.fork_before(status.origins) if is_new or is_ahead else None
-        if fork is None and is_new and self._may_reuse_origin and self._positions.has_lost_origin(status.origins):
-            fork = self._inherited
-        if fork is not None:
-            self._fork, self._has_begun = min(fork, fork if self._fork is None else self._fork), False
-        gone, forks = self.catch_up.orphaned(remote_origins(self._copy.origins)), self.catch_up.forks
-        found = self._receiver_forks.find(place_of(status.origin), status.origins, gone)
-        found |= self._positions.former_forks(status.origins) if is_new else {}
+    def _find_forks(self, status: RemoteStatus, *, is_new: bool) -> None:
+        place, gone = place_of(status.origin), self.catch_up.orphaned(remote_origins(self._copy.origins))
+        found, forks = self._receiver_forks.find(place, status.origins, gone), self.catch_up.forks
+        found |= self._own_forks.compare(place, status, is_new=is_new, is_filling=self.is_filling)
         forks |= {origin: min(fork, forks.get(origin, fork)) for origin, fork in found.items()}
+        self._has_begun &= not self._has_fork
 
     @property
-    def _may_reuse_origin(self) -> bool:
-        """Whether this leader continues an origin that may have ended. Release 0.3.0 stores no former origins."""
-        has_old_release = any(one.status.first is None for one in self.shippers if one.status)
-        is_inherited = self._positions.start < self._inherited and not self._begins_with
-        return is_inherited and not (self.is_filling or has_old_release)
+    def _has_fork(self) -> bool:
+        return self._own_forks.fork is not None
 
     def _check_missed_writes(self) -> None:
-        has_fork, is_blocked = self._fork is not None, self.catch_up.state is CatchingUp.WAITS
+        has_fork, is_blocked = self._has_fork, self.catch_up.state is CatchingUp.WAITS
         if self.is_behind:
             self.is_behind = not is_blocked and (self._missed.of_stand_ins(has_fork=has_fork) or self._is_meeting)
         if self._may_miss_writes or has_fork:
@@ -246,7 +234,7 @@ class Peering:
 
     def on_commit(self, *, is_urgent: bool) -> None:
         """Ship committed entries. While a request is in flight, wait for the tick: larger frames compress better."""
-        if not self._has_begun and self._fork is None and self._copy.commit >= self._begins_with:
+        if not self._has_begun and not self._has_fork and self._copy.commit >= self._begins_with:
             self._has_begun = self._env.has_update = True
         self._supplier.on_commit()
         if is_urgent or not all(one.is_waiting for one in self.shippers):
@@ -255,7 +243,7 @@ class Peering:
     def ship(self) -> None:
         has_work = any(one.status and (one.has_unsent or not one.is_current) for one in self.shippers)
         if has_work and self._may_send:
-            self._exposed = UNLIMITED
+            self._own_forks.has_shipped = True
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(self.origin, current)
@@ -310,13 +298,13 @@ class Peering:
         if job := self.flushes.next_job() or self.catch_up.next_job() or self.history.next_job():
             return job
         if self._may_send and not self.is_filling and (job := self._supplier.next_job(self._clock)):
-            self._exposed = UNLIMITED
+            self._own_forks.has_supplied = True
         return job
 
     @property
     def has_page(self) -> bool:
         """A page waits for the commit of the one before, so that followers keep up, unless they wait for the fill."""
-        is_due = self._fork is None if self.fills_alone else self._copy.commit >= self._last_page and self.origin
+        is_due = not self._has_fork if self.fills_alone else self._copy.commit >= self._last_page and self.origin
         if (page := self.catch_up.next_page) is None or not is_due:
             return False
         place, seen = page
@@ -352,7 +340,7 @@ class Peering:
     def hold(self, asked: Asked) -> None:
         if asked.request.kind == AWAIT:
             self._awaiting.append(asked)
-        elif place_of(asked.origin) in self._by_place:
+        elif place_of(asked.origin) in self._by_place and self._is_same_history(asked):
             origin, number, previous = asked.origin, asked.request.number, asked.request.protocol
             merged, held = self._copy.origins.get(origin, 0), self._held.get(origin)
             last = max(merged, self._released.get(origin, 0), held[-1].request.number if held else 0)
@@ -360,7 +348,12 @@ class Peering:
                 self._repeated.append(asked)
             elif previous <= last < number:  # otherwise it is here already, or was sent before this shard lost data
                 self._held.setdefault(origin, deque()).append(asked)
-                self._arrived |= {slot(Slot.NUMBER, origin): number, slot(Slot.CLOCK, origin): asked.request.timestamp}
+                self._received.add(origin, asked.request)
+
+    def _is_same_history(self, asked: Asked) -> bool:
+        """A leader of release 0.3.0 may never notice its rollback, so a refusal would stop its entries for good."""
+        sender = self._by_place[place_of(asked.origin)].status
+        return (sender is not None and sender.first is None) or self._received.check(asked.origin, asked.request)
 
     def release(self) -> list[Asked]:
         """Return the entries whose predecessors from third datacenters have been merged, and the requests that have
@@ -384,7 +377,7 @@ class Peering:
 
         ready, self._repeated = self._repeated + [one for one in self._awaiting if has(*one.request.payload)], []
         self._awaiting = [one for one in self._awaiting if not has(*one.request.payload)]
-        is_open = self._fork is None and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
+        is_open = not self._has_fork and not (self.catch_up.holds_entries or self.catch_up.awaits_decision)
         for origin, held in list(self._held.items()) if is_open else ():
             if self._copy.origins.get(origin, 0) < self._released.get(origin, 0):
                 continue  # clients queue behind at most one slice of each origin

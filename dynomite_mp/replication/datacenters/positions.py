@@ -101,9 +101,30 @@ class Positions:
         _, origin = min(((end, one) for end, one in ends if end >= seq > 0), default=(0, 0))
         return origin
 
-    def renewed(self, fork: int) -> dict[int, int]:
+    @property
+    def former(self) -> list[int]:
+        origins, last = self._copy.origins, self._copy.log.last
+        return [one for one in remote_origins(origins) if 0 < origins.get(slot(Slot.END, one), 0) <= last]
+
+    def renewed_behind(self, fork: int) -> dict[int, int]:
+        """Like `renewed`, but the same entries always get the same origin, if their first epoch has an id."""
+        log, last = self._copy.log, max(fork, self.start)
+        epoch_id = log.epoch_ids.get(log.term_at(last + 1)) if last < log.last else None
+        return self.renewed(fork, epoch_id + last if epoch_id else 0)
+
+    def undone_renewal(self, heard: Sequence[Mapping[int, int]]) -> int | None:
+        """Return the fork of a `renewed_behind` that only the other datacenters remember. A history begins with an
+        election, so only the first entries of epochs can follow a fork."""
+        log = self._copy.log
+        for fork in (first - 1 for term, first in log.terms if first > self.start and term in log.epoch_ids):
+            origin = origin_of(self.place, self._copy.ballot.log_id, self.renewed_behind(fork))
+            if any(any(self.held_of(theirs, origin)) for theirs in heard):
+                return fork
+        return None
+
+    def renewed(self, fork: int, nonce: int = 0) -> dict[int, int]:
         """Return the origins that give the entries behind `fork` a new origin."""
-        reset = self._copy.origins.get(RESET, 0) + 1 + self._env.host.nonce() % (1 << LOG_BITS - 2)
+        reset = self._copy.origins.get(RESET, 0) + 1 + (nonce or self._env.host.nonce()) % (1 << LOG_BITS - 2)
         if fork <= self.start or not self._copy.ballot.log_id:
             return {RESET: reset}
         former = {self.origin: self._copy.log.number_of(fork), slot(Slot.END, self.origin): fork}
@@ -117,20 +138,17 @@ class Positions:
         """Return the last shared entry, if another datacenter has writes of entries that this log is missing."""
         return self._fork_in(self.origin, theirs, UNLIMITED)
 
-    def former_forks(self, theirs: Mapping[int, int]) -> Seen:
-        """Like `fork_before`, as a number for each former origin. A shard may take a new origin, as after a power
+    def former_forks(self, former: Iterable[int], theirs: Mapping[int, int]) -> Seen:
+        """Like `fork_before`, as a number for these former origins. A shard may take a new origin, as after a power
         failure, before it has noticed an earlier rollback."""
         origins, log = self._copy.origins, self._copy.log
-        ends = ((one, origins.get(slot(Slot.END, one), 0)) for one in remote_origins(origins))
-        forks = {one: self._fork_in(one, theirs, end) for one, end in ends if 0 < end <= log.last}
+        forks = {one: self._fork_in(one, theirs, origins[slot(Slot.END, one)]) for one in former}
         return {one: log.number_of(fork) for one, fork in forks.items() if fork is not None}
 
     def _fork_in(self, origin: int, theirs: Mapping[int, int], end: int) -> int | None:
-        merged = theirs.get(slot(Slot.NUMBER, origin), 0), theirs.get(slot(Slot.CLOCK, origin), 0)
-        paged, clock = theirs.get(slot(Slot.PAGE, origin, 1), 0), theirs.get(slot(Slot.PAGE, origin), 0)
+        merged, merged_clock, paged, clock, held = self.held_of(theirs, origin)
         is_later = paged and self._clock_at(seq_of(self._copy.log, paged)) > clock  # no entry is later than its page
-        held = self.last_held(theirs, origin), 0  # a third datacenter's page gives no clock
-        named = [merged, (paged, clock if is_later else 0), held]
+        named = [(merged, merged_clock), (paged, clock if is_later else 0), (held, 0)]
         if end < UNLIMITED:  # the shard claims no entry behind the end, so those count only if they are earlier than it
             last, last_clock = self._copy.log.number_of(end), self._clock_at(end)
             named = [(min(number, last), at) for number, at in named if number <= last or 0 < at < last_clock]
@@ -143,9 +161,12 @@ class Positions:
         return bool(own - {self.origin, *self._copy.origins})
 
     @staticmethod
-    def last_held(theirs: Mapping[int, int], origin: int) -> int:
-        """Return the last number of that origin whose writes a shard may have, also from an unfinished catch-up."""
-        return max(theirs.get(origin, 0), theirs.get(slot(Slot.COPIED, origin), 0))
+    def held_of(theirs: Mapping[int, int], origin: int) -> tuple[int, ...]:
+        """Return what a shard has of that origin: the number and clock of the last entry, those of the last page, and
+        the last number whose writes it may have. A third datacenter's page raises that number, and gives no clock."""
+        names = slot(Slot.NUMBER, origin), slot(Slot.CLOCK, origin), slot(Slot.PAGE, origin, 1), slot(Slot.PAGE, origin)
+        held = max(theirs.get(origin, 0), theirs.get(slot(Slot.COPIED, origin), 0))
+        return *(theirs.get(name, 0) for name in names), held
 
     def _fork_before(self, number: int, clock: int) -> int | None:
         log = self._copy.log

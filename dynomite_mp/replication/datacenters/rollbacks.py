@@ -93,11 +93,9 @@ def doubted_keys(copy: LocalCopy, positions: Positions, forks: Seen, writes: Ite
     return {key for key, ours in marks.items() if misses_write(forks, Marks(), ours)}
 
 
-def renewed(copy: LocalCopy, positions: Positions, fork: int, *, is_exposed: bool) -> dict[int, int]:
-    """Return the origins after a rollback. `is_exposed`: another datacenter may have entries behind the fork. Those
-    keep their origin, because it would otherwise merge them twice."""
-    if not is_exposed:
-        return positions.renewed(fork)
+def with_both_histories(copy: LocalCopy, positions: Positions, fork: int) -> dict[int, int]:
+    """Return the origins after a rollback, if another datacenter may have entries behind the fork. Those keep their
+    origin, because it would otherwise merge them twice."""
     entries = copy.log
     forks = stored({positions.origin: entries.number_of(fork)})
     return {**positions.renewed(entries.last), **forks, slot(Slot.NOTICE): entries.number_of(entries.last + 1)}

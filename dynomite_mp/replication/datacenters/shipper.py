@@ -140,8 +140,16 @@ class Shipper:
             found = Target(leader, leading[leader].term), Incarnation(self.status.origin, boot)
             if found != (self.target, self.incarnation):
                 (self.target, self.incarnation), self._stream = found, None
+        if self._stream is not None and self.status and self._skips_last_entry(self._stream, self.status):
+            self._stream = None
         if self._stream is not None:
             self._stream.set_leader(*(self.target if leader else ("", 0)))
+
+    def _skips_last_entry(self, stream: Stream, status: RemoteStatus) -> bool:
+        """Return whether the receiver refuses the next request; see received_entries.py. That needs no rollback: the
+        stream may have resumed at an old position, and the log may have dropped the entries without writes since."""
+        last, oldest = status.origins.get(slot(Slot.NUMBER, stream.origin), 0), next(iter(stream.sent.values()), None)
+        return oldest is not None and oldest.protocol < last < oldest.number
 
     def payload_of(self, request: Request) -> Sequence[Any]:
         """Return the content of an entry that has come from that shard."""

@@ -1,10 +1,13 @@
-"""A rolled-back datacenter sends whole values before it has its lost writes back. In the simulator."""
+"""A datacenter is rolled back, and writes before it notices that. In the simulator."""
 
+import math
+from copy import deepcopy
 from unittest import mock
 
 import pytest
 
 from dynomite_mp.replication.datacenters import catch_up
+from dynomite_mp.replication.datacenters.exchange import Peering
 from tests.kit.operations import Transaction
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.runs import FAULTS, send
@@ -18,7 +21,6 @@ def rename_to(machine, key, value):
     """If the entry has no result, each other datacenter asks for it."""
     commands = (b"SET", b"{%b}new" % key, value), (b"RENAME", b"{%b}new" % key, key)
     send(machine, Transaction(commands), "DC_QUORUM", lambda *_: None)
-
 
 
 def copy_of(machine):
@@ -137,3 +139,68 @@ def test_the_receivers_notice_a_rollback_of_a_datacenter_that_never_does(is_rest
     world.run(8)
     for machine in (other, holder, one)[: 2 + is_restored]:
         assert [stored(machine, key) for key in ("gone", "lost0", "lost9", "new0", "new2")] == [None, *[b"v"] * 4]
+
+
+def roll_back(machine, copy):
+    machine.kill()
+    machine.store.keys, machine.disks = deepcopy(copy)
+    machine.start()
+
+
+@pytest.mark.parametrize("is_same_epoch", [False, True])
+@pytest.mark.parametrize("new_writes", [0, 5])
+def test_an_entry_of_the_lost_history_arrives_after_the_first_comparison(is_same_epoch, new_writes):
+    """With new writes, it arrives just before them, so no heartbeat has named it yet."""
+    world, one, other = datacenters(2)
+    settled(world)
+    copy = copy_of(one)
+    if is_same_epoch:
+        roll_back(one, copy)
+    delayed, hold = [], Peering.hold
+
+    def holding(exchange, asked):
+        is_lost = asked.sender == one.member and asked.request.timestamp <= lost_us
+        if is_lost or (delayed and asked.sender == one.member):
+            delayed.append((exchange, asked))
+        else:
+            hold(exchange, asked)
+
+    lost_us = math.inf
+    with mock.patch.object(Peering, "hold", holding):
+        write(one, "INCR lost")
+        world.run(1)
+        lost_us = max(asked.request.timestamp for _, asked in delayed)
+        roll_back(one, copy)
+        world.run(0.5)
+        write(one, *["INCR new"] * new_writes)
+        world.run(0.5)
+    for exchange, asked in delayed:
+        if new_writes or asked.request.timestamp <= lost_us:
+            hold(exchange, asked)
+    world.run(3)
+    settled(world)
+    assert [stored(machine, "lost") for machine in (one, other)] == [b"1"] * 2
+    assert [int(stored(machine, "new") or 0) for machine in (one, other)] == [new_writes] * 2
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("rollbacks", [1, 2])
+def test_a_write_is_merged_once_if_a_rollback_undoes_the_renewal_of_its_origin(count, rollbacks):
+    world, one, *others = datacenters(count)
+    settled(world)
+    copy = copy_of(one)
+    write(one, "RPUSH list lost")
+    settled(world)
+    for number in range(rollbacks + 1):
+        heal = isolate(one)
+        roll_back(one, copy)
+        world.run(2.3)
+        write(one, "INCR counter", f"RPUSH list{number} v")
+        copy = copy_of(one)
+        heal()
+        world.run(3)
+        write(one, "INCR later")
+        settled(world)
+    for machine in (one, *others):
+        assert [stored(machine, key) for key in ("list", "list0", "list1")] == [[b"lost"], [b"v"], [b"v"]]
+        assert [int(stored(machine, key)) for key in ("counter", "later")] == [rollbacks + 1] * 2
