@@ -3,7 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from dynomite_mp.datastore.interface import Commands, Datastore, Job, StoreOptions
+from dynomite_mp.datastore.client_commands import Commands
+from dynomite_mp.datastore.interface import Datastore, Job, StoreOptions
 from dynomite_mp.datastore.memcached.store import MemcacheStore
 from dynomite_mp.datastore.memcached.transactions import ITEMS_PER_SHARD
 from dynomite_mp.datastore.memcached.writes import MemcacheCommands

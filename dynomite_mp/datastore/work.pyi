@@ -45,7 +45,7 @@ class Executed:
     present: Deadlines
     absent: Strings
     doubtful: Sequence[bytes]
-    """Not in the entry: keys that have all merged writes, although one of those has found an expired field."""
+    """Not in the entry: keys for which a merged write has found an expired field, or another deadline."""
 
 @final
 class Applied:

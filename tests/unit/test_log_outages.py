@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from tests.sim.log import overflows
+from tests.sim.log import expiring_fields, overflows
 from tests.sim.log.mutants import DATACENTER_MUTANTS
 from tests.sim.log.outages import OverlappingOutage, problems_of
 from tests.sim.log.survival import Key
@@ -67,6 +67,18 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
 )
 def test_keys_that_one_side_writes_during_overflows_and_catch_ups_end_exact(seed):
     assert not (problems := overflows.problems_of(seed)), "\n".join(problems)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *range(8),
+        pytest.param(2350, id="the check of a renewed hash follows another key's whole value"),
+        pytest.param(2394, id="the check of a counter follows another key's whole value"),
+    ],
+)
+def test_datacenters_keep_their_writes_if_deadlines_are_as_short_as_the_delay(seed):
+    assert not (problems := expiring_fields.problems_of(seed)), "\n".join(problems)
 
 
 def test_no_write_is_repeated_on_a_checkpointed_value_from_an_unfinished_catch_up():

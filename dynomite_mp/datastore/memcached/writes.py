@@ -22,7 +22,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final
 
-from dynomite_mp.datastore.interface import ReadParts
+from dynomite_mp.datastore.client_commands import ReadParts
 from dynomite_mp.datastore.memcached.transactions import position_keys
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
@@ -182,7 +182,7 @@ def addition(command: bytes) -> bytes | None:
 
 
 class MemcacheCommands:
-    """See datastore.interface.Commands. The client's node turns `ok` and the errors into memcached's form."""
+    """See datastore.client_commands.Commands. The client's node gives `ok` and the errors memcached's form."""
 
     ok = OK_LINE
 

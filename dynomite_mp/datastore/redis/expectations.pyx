@@ -18,7 +18,7 @@ from dynomite_mp.protocol.log.entries import CANCELLED, EXPECT, NO_DEADLINE, REL
 
 cdef int KIND_EXPECT = EXPECT, KIND_RELOAD = RELOAD, KIND_CANCELLED = CANCELLED
 cdef int64_t MISSING = -2, UNPROBED = INT64_MIN, PERSISTS = NO_DEADLINE
-cdef int64_t UNWRITTEN = -1         # in `executed.keys`, instead of a deadline: only CANCELLED writes name the key so far
+cdef int64_t UNWRITTEN = -1         # as a deadline in `executed.keys`: only CANCELLED writes name the key so far
 
 
 cdef int add_expectation(Writes writes, Slice name, int64_t deadline) except -1:

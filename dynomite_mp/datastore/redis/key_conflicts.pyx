@@ -210,7 +210,8 @@ cdef class KeyConflicts:
     def deadline_checks(self, tuple write):
         if write[KIND] not in (MODIFY, CREATE) or PARSER.parsed(write).meaning.family not in REFILLED_FAMILIES:
             return []
-        return [(EXPECT, write[DATABASE], write[KEYS], request(b"PTTL", split_name(write[KEYS][0])[1]), HAS_DEADLINE, 0)]
+        question = request(b"PTTL", split_name(write[KEYS][0])[1])
+        return [(EXPECT, write[DATABASE], write[KEYS], question, HAS_DEADLINE, 0)]
 
     def merge_value(self, int64_t timestamp):
         return timestamp > self.last

@@ -86,7 +86,7 @@ def unmarked(expected: bytes) -> tuple[int, bytes]:
 
 
 def _checks_in(writes: Sequence[Write]) -> Checks:
-    """A field that is missing at the end of the entry counts as expired, unless a command such as RENAME has read it."""
+    """A field that is missing at the end of the entry counts as expired, unless a command like RENAME has read it."""
     checks = {write[KEYS]: own for write in writes if write[KIND] == EXPECT and (own := deadlines_in(write))}
     read = {(key,) for write in writes if len(write[KEYS]) > 1 for key in write[KEYS]} if checks else set()
     return {

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from functools import partial, reduce
 from typing import Final
 
-from dynomite_mp.datastore.interface import ReadParts
+from dynomite_mp.datastore.client_commands import ReadParts
 from dynomite_mp.protocol.redis.replies import array_of, elements_of, is_error
 from dynomite_mp.protocol.redis.requests import request
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Final
 
-from dynomite_mp.datastore.interface import ReadParts
+from dynomite_mp.datastore.client_commands import ReadParts
 from dynomite_mp.datastore.redis.calls import Calls
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT
 from dynomite_mp.datastore.redis.per_write import add_blind, in_order, joining, simple_writes
@@ -325,7 +325,7 @@ def _write(database: int, words: Words, command: bytes, asked: Command, reply: b
 
 
 class RedisCommands:
-    """See datastore.interface.Commands."""
+    """See datastore.client_commands.Commands."""
 
     ok = OK_LINE
     joining = staticmethod(joining)

@@ -7,6 +7,7 @@ with the latest of those writes is asked for its whole value:
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
+    a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
@@ -264,13 +265,15 @@ class Arrivals:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
             lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
-            own = repeats.unexpired(self._datastore, window, verdict.repeats, self._merger.now_ms)
-            own = repeats.folded(self._datastore, own)
-            taken = repeats.repeated(self._datastore, list(writes), own, self._merger.now_ms) if own else writes
-            taken = [rules.deletion(key)] if rules and verdict.deletes else taken
+            taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         reply = copied_reply(b"", None, Lifetime().packed)
         return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _with_repeats(self, value: Sequence[Write], window: KeyWindow, verdict: Verdict) -> Sequence[Write]:
+        datastore, now_ms = self._datastore, self._merger.now_ms
+        own = repeats.folded(datastore, repeats.unexpired(datastore, window, verdict.repeats, now_ms))
+        return repeats.repeated(datastore, list(value), own, now_ms) if own else value
 
     def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
         """If only a floor says that the source has written the key, this side's value may already be exact."""

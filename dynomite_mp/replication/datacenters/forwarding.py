@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
-from dynomite_mp.datastore.interface import ReadParts
+from dynomite_mp.datastore.client_commands import ReadParts
 from dynomite_mp.protocol.log.entries import START, unpack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,

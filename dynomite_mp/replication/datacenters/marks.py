@@ -4,7 +4,7 @@ The table of changed keys stores these marks, and a whole value carries them in 
 has all writes of another, whatever the clocks say.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +14,8 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
+    KIND,
+    REPLAY,
     REPLY,
     RESERVED,
     SENT_VALUE,
@@ -178,6 +180,16 @@ def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
     return pack((marks.contains if marks else {}, lifetime, key, marks.packed if marks else b""))
 
 
+def writes_of_values(writes: Sequence[Write]) -> Sequence[Write]:
+    """Return the writes for which the reply of an operation with whole values holds.
+
+    The datastore adds checks and corrections for any key of an entry to its last operation."""
+    if len(writes) < 2 or writes[-1][KIND] not in (EXPECT, REPLAY):
+        return writes
+    keys = {*writes[0][KEYS], *(key for one in writes if one[KIND] not in (EXPECT, REPLAY) for key in one[KEYS])}
+    return [one for one in writes if keys.issuperset(one[KEYS])]
+
+
 def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     """Return the keys that `note_marks` may need."""
     operations = [operation for entry in entries for operation in entry.operations]
@@ -200,7 +212,7 @@ def note_marks(
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number = OWN, own_number
-        for write in writes:
+        for write in writes_of_values(writes) if fields else writes:
             kind, _, keys, _, content, _ = write
             for key in keys if kind != EXPECT else ():
                 changed.add(key)

@@ -17,7 +17,7 @@ from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
-    Marks,
+    Marks, writes_of_values,
 )
 from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
@@ -279,7 +279,7 @@ cdef class Window:
                     write = writes[0] if writes else (EXPECT, 0, (fields[VALUE_KEY],), b"", b"", 0)
                     self.take(fields[VALUE_KEY], (seq, 0, 0, clock, now, write, COPIED, reply, 0, time))
                 continue
-            for write in self.divided(writes):
+            for write in self.divided(writes_of_values(writes) if source == VALUE else writes):
                 write = marked(write, absent) if absent and source == OWN else write
                 if not write[KEYS] and (rules := self.copy.datastore.flush_rules):
                     self.last_flush = max(self.last_flush or (), (timestamp, rules.flush_except(())))

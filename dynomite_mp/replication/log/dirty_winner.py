@@ -10,7 +10,8 @@ Invariant: the value of a dirty key reaches another replica only in a checkpoint
 
 from collections.abc import Mapping, Sequence
 
-from dynomite_mp.datastore.interface import Commands, Job
+from dynomite_mp.datastore.client_commands import Commands
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     EXPECT,

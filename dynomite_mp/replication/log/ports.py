@@ -4,7 +4,8 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
-from dynomite_mp.datastore.interface import Commands, Datastore, Exchange
+from dynomite_mp.datastore.client_commands import Commands
+from dynomite_mp.datastore.interface import Datastore, Exchange
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.slices import Strings
 from dynomite_mp.replication.log.shards import Shard

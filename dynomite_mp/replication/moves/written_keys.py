@@ -24,7 +24,7 @@ from dynomite_mp.protocol.log.entries import (
     Write,
     unpack,
 )
-from dynomite_mp.replication.datacenters.marks import OWN, VALUE_KEY, VALUE_MARKS, Mark, Marks
+from dynomite_mp.replication.datacenters.marks import OWN, VALUE_KEY, VALUE_MARKS, Mark, Marks, writes_of_values
 from dynomite_mp.replication.log.ports import Change
 
 
@@ -62,7 +62,7 @@ class WrittenKeys:
             changes = (one for one in writes if one[KIND] < CHECKPOINT and one[KIND] != EXPECT)
             self._note_commands([part for one in changes for part in self._store.by_key(one) if part[KEYS]], timestamp)
         elif not (fields := unpack(reply) if reply else ())[VALUE_KEY:]:
-            self.received |= {key: "" for write in writes for key in write[KEYS]}
+            self.received |= {key: "" for write in writes_of_values(writes) for key in write[KEYS]}
         elif self._has_later_write(Marks.unpacked(fields[VALUE_MARKS])):
             self.received[fields[VALUE_KEY]] = ""
 

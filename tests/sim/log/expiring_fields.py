@@ -34,8 +34,9 @@ KEY_WRITES = ("PEXPIREAT SOON", "PEXPIREAT SOON", "PEXPIREAT LATE", "PERSIST", "
 
 def _state(keys, name):
     value = keys.get(name)
-    fields = {field: (bytes(one), deadline_of(one)) for field, one in value.items()} if isinstance(value, dict) else value
-    return fields, keys.expiries.get(name)
+    if isinstance(value, dict):
+        value = {field: (bytes(one), deadline_of(one)) for field, one in value.items()}
+    return value, keys.expiries.get(name)
 
 
 class Run:
