@@ -315,3 +315,26 @@ def test_a_merge_after_a_long_partition_pauses_while_it_reads_the_concurrent_wri
     settled(world)
     assert stored(sides[0], "0") == b"%d" % (400 // keys)
     assert len(noted_us) >= 400 and max(Counter(noted_us).values()) <= 60
+
+
+@pytest.mark.parametrize("delay_s", [-0.02, 0.02])
+@pytest.mark.parametrize(
+    ("create", "remove", "add"),
+    [
+        (("SADD", "a"), ("SREM", "a"), ("SADD", "b")),
+        (("HSET", "a", 1), ("HDEL", "a"), ("HSET", "b", 1)),
+        (("ZADD", 1, "a"), ("ZREM", "a"), ("ZADD", 1, "b")),
+        (("RPUSH", "a"), ("LPOP",), ("RPUSH", "b")),
+    ],
+)
+def test_deadlines_end_equal_if_one_datacenter_empties_a_key_and_another_adds_to_it(create, remove, add, delay_s):
+    world, first, second = datacenters(delay_ms=100)
+    call(first, create[0], "key", *create[1:])
+    call(first, "PEXPIRE", "key", 3_600_000)
+    settled(world)
+    for machine, (name, *words) in ((first, remove), (second, add))[:: 1 if delay_s > 0 else -1]:
+        call(machine, name, "key", *words)
+        world.run(abs(delay_s))
+    settled(world)
+    assert len(stored(first, "key")) == 1
+    assert first.store.keys.expiries.get(b"key") == second.store.keys.expiries.get(b"key")
