@@ -166,7 +166,7 @@ cdef class Merger:
         if window is not None:
             window.has_skipped |= merged is None
             if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
-                window.skipped = {entry.origin: entry.number}
+                window.note_skipped(entry.origin, entry.number, entry.clock)
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)

@@ -193,6 +193,13 @@ cdef class KeyWindow:
     def unseen_value(self, dict seen not None):
         return self.value.clock if self.value is not None and self.value.is_unseen(0, seen) else 0
 
+    cdef int note_skipped(self, int64_t origin, int64_t number, int64_t clock) except -1:
+        """Keep the latest skipped write. Requests for the value are passed on to its writer, so each step must lead to
+        a later write, or they would go round for ever."""
+        if not self.skipped or (clock, origin) >= (self.skipped_clock, max(self.skipped)):
+            self.skipped, self.skipped_clock = {origin: number}, clock
+        return 0
+
     cdef bint has_lost_nothing(self) except -1:
         """Return whether every merged write has taken effect, and no whole value was asked for or taken."""
         cdef Item item
