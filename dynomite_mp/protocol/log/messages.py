@@ -379,13 +379,18 @@ class Part(NamedTuple):
     number: int
     is_last: bool
     content: bytes | memoryview
+    confirmed: int = 0
+    """The number of parts that the sender no longer has."""
+    sent_ms: float = 0.0
 
 
 class Receipt(NamedTuple):
     channel: int
     queue: int
     received: int
-    """The number of parts."""
+    """The number of parts without a gap, or -1 if the receiver has lost those that it had confirmed."""
+    sent_ms: float = 0.0
+    """Of the part that it answers."""
 
 
 class Touch(NamedTuple):

@@ -19,7 +19,7 @@ the last page, the shard takes the vector of the first page, and follows all log
 value already has.
 
 Invariants:
-- positions rise only with the last page. So a catch-up that is interrupted claims nothing, and begins again;
+- positions rise only with the last page. So a catch-up that is interrupted claims nothing;
 - a page is merged only in a form that the datastore can read, because its marks and positions claim the values;
 - a shard takes values only if it knows all its writes that the source is missing. Otherwise it waits for the source to
   catch up. If the source cannot do that either, an operator decides;
@@ -46,6 +46,7 @@ from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, pla
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice
 from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
@@ -55,7 +56,6 @@ from dynomite_mp.replication.log.shards import Shard, has_generation
 log = logging.getLogger("dynomite_mp.io")
 
 FILL, NOTICE = slot(Slot.FILL), slot(Slot.NOTICE)
-PAGES_AHEAD: Final = 8
 MEET_SILENCES: Final = 2  # so long an empty shard waits to hear whether another datacenter has its keys
 ABSENT_SILENCES: Final = 4  # longer than an election
 
@@ -72,6 +72,7 @@ class CatchUp:
         self.floors = Floors(copy, positions, self._shippers)
         self._fills = FillSources(env, copy, positions, shippers)
         self._round: Round | None = None
+        self._interrupted: Round | None = None  # it goes on if its sources return before any other round begins
         self._began_ms = self._busy_ms = env.now_ms
         self._heard_ms = dict.fromkeys(self._shippers, env.now_ms)
         self._blocked: list[Shipper] = []
@@ -124,6 +125,8 @@ class CatchUp:
 
     def holds(self, origin: int, number: int) -> bool:
         """Return whether that entry must wait, for a scan or for its sender's writes under a former origin."""
+        if self._interrupted is not None and self._interrupted.replaces(origin, number):
+            self._interrupted = None
         return origin in self._overtaking or (self._round is not None and self._round.replaces(origin, number))
 
     @property
@@ -155,7 +158,7 @@ class CatchUp:
         self._heard_ms |= heard
         sources = {one: one.status for one in self._shippers.values() if one.status and one.status.supplies}
         if self._round and not all(one in sources and one.target == own for one, own in self._round.sources):
-            self._round = None
+            self._round, self._interrupted = None, self._round
         told = (one.status.origins for one in self._shippers.values() if one.status)
         self.forks = rollbacks.forks_in((self._copy.origins, *told), self.forks)
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
@@ -337,6 +340,7 @@ class CatchUp:
         origins = self._copy.origins
         gives_up, self._gives_up = self._gives_up and self._has_begun_fill and self._round is None, False
         if gives_up:
+            self._interrupted = None
             merged = self._fills.merged_before(is_chosen=self._preferred == self._env.datacenter)
             return {FILL: origins[FILL] + 1, **self._positions.new_base(), **merged}
         left, self._left = {one: clock for one, clock in self._left.items() if clock > origins.get(one, 0)}, {}
@@ -345,11 +349,12 @@ class CatchUp:
     # ---- asking
 
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
-        self._round = rounds.new_round(mode, sources, logged, self._copy.origins)
+        new = rounds.new_round(mode, sources, logged, self._copy.origins)
         if mode is Mode.FILLS:
-            self._fills.prepare(self._round, sources, is_outdated=self._is_outdated)
-        self._env.has_update = True
-        log.info("shard %s: a catch-up from %s begins", self._name, self.source)
+            self._fills.prepare(new, sources, is_outdated=self._is_outdated)
+        self._round, self._interrupted, self._env.has_update = new.continuing(self._interrupted), None, True
+        verb = "begins" if self._round is new else "continues"
+        log.info("shard %s: a catch-up from %s %s", self._name, self.source, verb)
 
     def _starts_search(self, own: Round, values: RemoteValues) -> bool:
         """Interrupt the catch-up, and fetch the keys of the shard's lost writes from a third datacenter."""
@@ -390,32 +395,27 @@ class CatchUp:
 
     def restart(self) -> None:
         """Restart the round: the shard has lost writes that its requests claimed, so the source omitted their keys."""
+        self._interrupted = None
         if self._round is not None:
             self._round.plan(is_full=self._round.is_full)
 
     def _ask(self, own: Round, keys: Sequence[bytes]) -> None:
-        _, term = own.sources[0].target
-        have, number = own.vector_for(keys, self._positions, self.forks), self._env.host.nonce()
-        cursor, which = 0 if keys else own.cursor, own.passes[0].which
-        fetch = RemoteFetch(term, self._positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
-        own.fetch = fetch._replace(is_portable=own.is_portable)
-        own.index, own.arrived, own.rest, own.moved_ms = 0, {}, [], self._env.now_ms
-        self._send(own, own.fetch)
+        self._send(own, own.ask(keys, self._positions, self.forks, self._env.host.nonce(), self._env.now_ms))
 
     def _send(self, own: Round, fetch: RemoteFetch) -> None:
         shipper, (member, _) = own.sources[0]
         self._env.send(member, shipper.remote.shard.name, fetch)
 
     def tick(self) -> None:
-        if self._round is not None:
-            self._round.check_timeout(self._env.now_ms, self._env.limits.silence_ms)
+        if (own := self._round) is not None and own.sources:
+            part_ms = self._env.bulk.received_ms(own.sources[0].target[0], (self._name, VALUES))
+            own.check_timeout(self._env.now_ms, self._env.limits.silence_ms, part_ms)
 
     # ---- taking
 
     def on_values(self, values: RemoteValues) -> None:
-        own = self._round
-        if own is not None and own.fetch is not None and values.scan == own.fetch.scan and values.number >= own.index:
-            own.arrived.setdefault(values.number, values)
+        if self._round is not None:
+            self._round.on_values(values)
 
     @property
     def next_page(self) -> tuple[int, Seen | None] | None:
@@ -495,6 +495,6 @@ class CatchUp:
 
     def _advance(self, own: Round, values: RemoteValues) -> bool:
         """Return whether that was the last page."""
-        if (credit := own.advance(values, self._env.now_ms, PAGES_AHEAD)) is not None:
+        if (credit := own.advance(values, self._env.now_ms)) is not None:
             self._send(own, credit)
         return not own.sources

@@ -20,6 +20,7 @@ from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
 
 log = logging.getLogger("dynomite_mp.io")
 
+PAGES_AHEAD: Final = 8
 PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
 """It also follows a scan of all keys, for the marks of the deleted ones."""
@@ -70,6 +71,19 @@ class Round:
     """If the round only looks for such results: the origins of the shard and of the source."""
     deferrals: Deferrals | None = None
     ended: Shipper | None = None  # the last source that has sent all its pages
+    began_as: object = None  # see `continuing`
+
+    def continuing(self, interrupted: "Round | None") -> "Round":
+        """Return the interrupted round if it began exactly as this new one, and otherwise this one. Its cursor is still
+        valid then, because each source is the same process in the same term."""
+        sources = [(one, target, one.incarnation) for one, target in self.sources]
+        self.began_as = self.mode, sources, self.logged, self.adding, self.keeps_keys, self.is_partial, self.decision
+        if interrupted is None or not interrupted.results or interrupted.began_as != self.began_as:
+            return self
+        if self.mode not in (Mode.FILLS, Mode.MERGES):  # the other modes rely on what other shards do meanwhile
+            return self
+        interrupted.fetch = None
+        return interrupted
 
     def plan(self, *, is_full: bool) -> None:
         only_adds = self.mode is Mode.ADDS or (self.sources and self.sources[0].shipper.remote.place in self.adding)
@@ -88,10 +102,24 @@ class Round:
         is_full = self.is_full and self.sources  # `_end_fetch` plans the next source's scan
         return self.mode is Mode.MERGES and bool(tried) and not is_full and all(one in tried for one, _ in self.sources)
 
-    def check_timeout(self, now_ms: float, silence_ms: int) -> None:
-        """Request a lost page again. The timeout doubles, because a large value may be on its way."""
+    def ask(self, keys: Sequence[bytes], positions: Positions, forks: Seen, number: int, now_ms: float) -> RemoteFetch:
+        """Return a new fetch that begins at the cursor, or one for these keys."""
+        have, cursor = self.vector_for(keys, positions, forks), 0 if keys else self.cursor
+        (_, (_, term)), which = self.sources[0], self.passes[0].which
+        fetch = RemoteFetch(term, positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
+        self.fetch = fetch._replace(is_portable=self.is_portable)
+        self.index, self.arrived, self.rest, self.moved_ms = 0, {}, [], now_ms
+        return self.fetch
+
+    def on_values(self, values: RemoteValues) -> None:
+        if self.fetch is not None and values.scan == self.fetch.scan and values.number >= self.index:
+            self.arrived.setdefault(values.number, values)
+
+    def check_timeout(self, now_ms: float, silence_ms: int, part_ms: float) -> None:
+        """Request a lost page again. `part_ms`: when the last part of a page has arrived. The timeout doubles, because
+        the source may be reading a large value."""
         timeout_ms = PATIENCE_SILENCES * silence_ms * 2**self.failures
-        if self.index not in self.arrived and now_ms > self.moved_ms + timeout_ms:
+        if self.index not in self.arrived and now_ms > max(self.moved_ms, part_ms) + timeout_ms:
             self.failures += self.fetch is not None
             self.fetch = None
 
@@ -135,7 +163,7 @@ class Round:
         self.arrived[self.index] = values._replace(rows=values.rows[:count])
         self.rest[:0] = values.rows[count:]
 
-    def advance(self, values: RemoteValues, now_ms: float, pages_ahead: int) -> RemoteFetch | None:
+    def advance(self, values: RemoteValues, now_ms: float) -> RemoteFetch | None:
         """Go on behind a page. Return the credit for the source's next one. No source is left after the last page."""
         assert self.fetch is not None
         if self.rest:
@@ -146,7 +174,7 @@ class Round:
             self._end_fetch()
             return None
         self.cursor = self.cursor if self.fetch.keys else values.cursor
-        return self.fetch._replace(until=self.index + pages_ahead, have={}, keys=(), is_credit=True)
+        return self.fetch._replace(until=self.index + PAGES_AHEAD, have={}, keys=(), is_credit=True)
 
     def _end_fetch(self) -> None:
         assert self.fetch is not None

@@ -21,6 +21,7 @@ from dynomite_mp.replication.datacenters.marks import Marks, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import by_first_key
+from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -57,6 +58,7 @@ class Supplier:
         scan = self._scans.get(fetch.place)
         if scan is None or scan.fetch.scan != fetch.scan:
             if not fetch.is_credit:
+                self._env.bulk.cancel(member, (self._positions.remote[fetch.place].shard.name, VALUES))
                 self._scans[fetch.place] = Scan(member, fetch, fetch.cursor, PAGE_KEYS_FIRST)
         elif fetch.until > scan.fetch.until:
             scan.fetch = scan.fetch._replace(until=fetch.until)

@@ -10,17 +10,19 @@ away, which the protocol tolerates like any lost message.
 A reply that exceeds the window has its own channel, so that the replies to other clients overtake it. Its request
 counts as held until the reply has arrived; otherwise the coordinator would send that request again.
 
-Nodes of other datacenters have several connections instead, and nodes of release 0.3.0 get whole frames.
+Between datacenters, the parts are smaller, and their window follows the link (send_window.py). They overtake each other
+on several connections. Nodes of release 0.3.0 get whole frames.
 """
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from dynomite_mp.protocol.log.framing import frame_of, pieces_of
+from dynomite_mp.protocol.log.entries import RESET
+from dynomite_mp.protocol.log.framing import compressed, frame_of, pieces_of
 from dynomite_mp.protocol.log.messages import (
     Append,
     Entries,
@@ -29,18 +31,23 @@ from dynomite_mp.protocol.log.messages import (
     Message,
     Part,
     Receipt,
+    RemoteValues,
     Replies,
     Requests,
     Values,
 )
+from dynomite_mp.replication.log.peers import REMOTE_SILENCES
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.send_window import SendWindow
 
 ENTRIES, REQUESTS, REPLIES, VALUES, LARGE_REPLIES = range(5)
 CHANNELS: Final = {
     Append: ENTRIES, Requests: REQUESTS, Inquiry: REQUESTS, Replies: REPLIES, Held: REPLIES, Values: VALUES,
-    Entries: VALUES,
+    Entries: VALUES, RemoteValues: VALUES,
 }  # fmt: skip
 WINDOW: Final = 8
+LOST: Final = -1  # see Receipt
+REMOTE_PARTS: Final = 4  # in `part_bytes`
 KEPT_TIMEOUTS: Final = 4
 UNCOPIED_BYTES_LEAST: Final = 1 << 20
 
@@ -68,6 +75,12 @@ class Arrival:
     moved_ms: float
     received: int = 0
     frame: bytearray = field(default_factory=bytearray)
+    early: dict[int, Part] = field(default_factory=dict)
+
+
+def channel_of(origin: int) -> int:
+    """Return the channel of an origin's requests. A log's backlog must not delay the requests that fail over."""
+    return ENTRIES if origin > RESET else REQUESTS
 
 
 def _has_large_entry(messages: Sequence[tuple[str, Message]]) -> bool:
@@ -78,12 +91,25 @@ def _has_large_entry(messages: Sequence[tuple[str, Message]]) -> bool:
 
 
 class Bulk:
-    def __init__(self, me: str, limits: Limits, nonce: Callable[[], int]) -> None:
+    """`remote` are the nodes of other datacenters."""
+
+    def __init__(self, me: str, limits: Limits, nonce: Callable[[], int], remote: Collection[str] = ()) -> None:
+        self._remote = remote
+        self._windows: dict[str, SendWindow] = {}  # of those; all queues of a receiver share one
         self._me = me
         self._limits = limits
         self._nonce = nonce
         self.queues: dict[str, dict[Channel, Queue]] = {}  # by receiver; none is empty
         self._arrivals: dict[tuple[str, Channel], Arrival] = {}
+
+    def part_bytes(self, member: str) -> int:
+        return self._limits.part_bytes // (REMOTE_PARTS if member in self._remote else 1)
+
+    def _patience_ms(self, member: str) -> int:
+        return self._limits.silence_ms * (REMOTE_SILENCES if member in self._remote else 1)
+
+    def _frame_for(self, member: str, frame: bytes) -> bytes:
+        return compressed(frame) if member in self._remote else frame
 
     def is_sending(self, member: str, channel: Channel) -> bool:
         return channel in self.queues.get(member, ())
@@ -104,7 +130,7 @@ class Bulk:
         direct: list[tuple[str, Message]] = []
         by_channel: dict[Channel, list[tuple[str, Message]]] = {}
         for shard, message in self._without_large_replies(member, messages, now_ms):
-            kind = CHANNELS.get(type(message))
+            kind = channel_of(message.origin) if type(message) is Requests else CHANNELS.get(type(message))
             (direct if kind is None else by_channel.setdefault((shard, kind), [])).append((shard, message))
         for channel, own in by_channel.items():
             if _has_large_entry(own):
@@ -113,12 +139,12 @@ class Bulk:
                     self.add(member, channel, pieces_of(self._me, shard, message), now_ms)
                 continue
             frame = frame_of(self._me, own)
-            if len(frame) > self._limits.part_bytes or self.is_sending(member, channel):
-                self.add(member, channel, frame, now_ms)
+            if len(frame) > self.part_bytes(member) or self.is_sending(member, channel):
+                self.add(member, channel, self._frame_for(member, frame), now_ms)
             else:
                 direct += own
-        frames = [frame_of(self._me, direct)] if direct else []
-        return frames + [frame_of(self._me, [part]) for part in self.due(member)]
+        frames = [self._frame_for(member, frame_of(self._me, direct))] if direct else []
+        return frames + [frame_of(self._me, [part]) for part in self.due(member, now_ms)]
 
     def _without_large_replies(
         self, member: str, messages: Sequence[tuple[str, Message]], now_ms: float
@@ -134,7 +160,7 @@ class Bulk:
                         small.append((number, reply))
                         continue
                     large = message._replace(in_sync=message.in_sync[:1], replies=[(number, reply)])
-                    self.add(member, channel, frame_of(self._me, [(shard, large)]), now_ms)
+                    self.add(member, channel, self._frame_for(member, frame_of(self._me, [(shard, large)])), now_ms)
                     self.queues[member][channel].answered.append((message.origin, number))
                 if small:
                     yield shard, message._replace(replies=small)
@@ -146,17 +172,23 @@ class Bulk:
             else:
                 yield shard, message
 
-    def due(self, member: str) -> list[tuple[str, Part]]:
+    def due(self, member: str, now_ms: float) -> list[tuple[str, Part]]:
         """Return the parts that the window allows, each with its shard. They count as sent."""
-        parts = []
-        for (shard, kind), queue in self.queues.get(member, {}).items():
-            for is_last, content in islice(queue.parts, queue.sent - queue.confirmed, WINDOW):
-                parts.append((shard, Part(kind, queue.id, queue.sent, is_last, content)))
+        parts, queues, window = [], self.queues.get(member, {}), self._windows.get(member)
+        for (shard, kind), queue in queues.items():
+            most = WINDOW if window is None else max(window.parts // len(queues), 1)
+            if queue.sent - queue.confirmed >= min(most, len(queue.parts)):
+                continue
+            for is_last, content in islice(queue.parts, queue.sent - queue.confirmed, most):
+                parts.append((shard, Part(kind, queue.id, queue.sent, is_last, content, queue.confirmed, now_ms)))
                 queue.sent += 1
         return parts
 
     def add(self, member: str, channel: Channel, frame: bytes | Sequence[bytes], now_ms: float) -> None:
-        queues, size, patience_ms = self.queues.setdefault(member, {}), self._limits.part_bytes, self._limits.silence_ms
+        queues, size = self.queues.setdefault(member, {}), self.part_bytes(member)
+        patience_ms = self._patience_ms(member)
+        if member in self._remote and member not in self._windows:
+            self._windows[member] = SendWindow(self._limits.silence_ms / 2, now_ms)
         if channel not in queues:
             queues[channel] = Queue(self._nonce(), now_ms, now_ms + patience_ms, patience_ms)
         views = [memoryview(one) for one in ([frame] if isinstance(frame, bytes) else frame)]
@@ -170,17 +202,19 @@ class Bulk:
 
     def on_receipt(self, member: str, shard: str, receipt: Receipt, now_ms: float) -> None:
         queue = self.queues.get(member, {}).get((shard, receipt.channel))
-        if queue is None or queue.id != receipt.queue or receipt.received == queue.confirmed:
+        if queue is None or queue.id != receipt.queue:
             return
+        if window := self._windows.get(member):
+            window.on_receipt(receipt.sent_ms, now_ms, is_full=queue.sent < queue.confirmed + len(queue.parts))
         for _ in range(receipt.received - queue.confirmed):
             is_last, _ = queue.parts.popleft()
             if is_last and queue.answered:
                 queue.answered.popleft()
-        if receipt.received == 0 or not queue.parts:  # with 0, the receiver has lost the parts that it had confirmed
+        if receipt.received == LOST or not queue.parts:
             self.cancel(member, (shard, receipt.channel))
         elif receipt.received > queue.confirmed:
             queue.confirmed, queue.sent = receipt.received, max(queue.sent, receipt.received)
-            queue.moved_ms, queue.patience_ms = now_ms, self._limits.silence_ms
+            queue.moved_ms, queue.patience_ms = now_ms, self._patience_ms(member)
             queue.resend_ms = now_ms + queue.patience_ms
 
     def tick(self, now_ms: float) -> None:
@@ -192,22 +226,30 @@ class Bulk:
                 elif now_ms > queue.resend_ms:
                     queue.patience_ms = min(2 * queue.patience_ms, self._limits.timeout_ms / 2)
                     queue.sent, queue.resend_ms = queue.confirmed, now_ms + queue.patience_ms
+                    if window := self._windows.get(member):
+                        window.on_timeout()
+        for member, window in list(self._windows.items()):
+            if member not in self.queues and now_ms > window.used_ms + self._patience_ms(member):  # as TCP does
+                del self._windows[member]
         if self._arrivals:
             self._arrivals = {name: one for name, one in self._arrivals.items() if one.moved_ms >= oldest_ms}
 
     # ---- the receiver
 
-    def on_part(self, member: str, shard: str, part: Part, now_ms: float) -> tuple[Receipt, bytearray | None]:
-        """Return the answer, and the frame if this part completes one."""
-        name, frame = (member, (shard, part.channel)), None
+    def on_part(self, member: str, shard: str, part: Part, now_ms: float) -> tuple[Receipt, list[bytearray]]:
+        """Return the answer, and the frames that this part completes."""
+        name, frames = (member, (shard, part.channel)), []
         arrival = self._arrivals.get(name)
         if arrival is None or arrival.id != part.queue:
-            if part.number:
-                return Receipt(part.channel, part.queue, 0), None
+            if part.confirmed:
+                return Receipt(part.channel, part.queue, LOST, part.sent_ms), []
             arrival = self._arrivals[name] = Arrival(part.queue, now_ms)
-        if part.number == arrival.received:
-            arrival.frame += part.content
-            arrival.received, arrival.moved_ms = arrival.received + 1, now_ms
-            if part.is_last:
-                frame, arrival.frame = arrival.frame, bytearray()
-        return Receipt(part.channel, part.queue, arrival.received), frame
+        if part.number >= arrival.received and part.number not in arrival.early:
+            arrival.early[part.number], arrival.moved_ms = part, now_ms
+        while (following := arrival.early.pop(arrival.received, None)) is not None:
+            arrival.frame += following.content
+            arrival.received += 1
+            if following.is_last:
+                frames.append(arrival.frame)
+                arrival.frame = bytearray()
+        return Receipt(part.channel, part.queue, arrival.received, part.sent_ms), frames

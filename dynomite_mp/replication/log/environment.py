@@ -54,7 +54,7 @@ class Environment:
         self.outboxes: dict[str, int] = {}  # as in this node's last heartbeat
         self.applied_us: dict[str, int] = {}
         """By shard: the leader's time of the last write that this node has applied as its follower."""
-        self.bulk = Bulk(me, limits, host.nonce)
+        self.bulk = Bulk(me, limits, host.nonce, {member for member, peer in peers.all.items() if peer.is_remote})
         self.outgoing: dict[str, list[tuple[str, Message]]] = {}
         self.own: list[tuple[str, Message]] = []
         self.has_update = True

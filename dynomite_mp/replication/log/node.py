@@ -153,9 +153,9 @@ class LogNode:
                 if self.peers.note_heartbeat(sender, message, self._host.monotonic_us(), self._host.wall_us()):
                     self._reconsider()  # the messages behind it may be for the role that follows from it
             elif type(message) is Part:
-                receipt, whole = self._env.bulk.on_part(sender, shard, message, self._env.now_ms)
+                receipt, frames = self._env.bulk.on_part(sender, shard, message, self._env.now_ms)
                 self._env.send(sender, shard, receipt)
-                if whole is not None:
+                for whole in frames:
                     self.on_frame(whole, is_direct=is_direct)
             elif type(message) is Receipt:
                 self._env.bulk.on_receipt(sender, shard, message, self._env.now_ms)
@@ -377,7 +377,8 @@ class LogNode:
                 peer = self._peers[member]
                 is_bulk = member in queues or (peer.is_current and env.now_ms < env.busy_until_ms)
                 frame = b"" if is_bulk else frame_of(self._me, messages)
-                if frame and (len(frame) <= env.limits.part_bytes or not peer.is_current):
+                most_bytes = env.bulk.part_bytes(member) if peer.is_remote else env.limits.part_bytes
+                if frame and (len(frame) <= most_bytes or not peer.takes_parts):
                     frames = [compressed(frame) if peer.is_remote else frame]
                 else:
                     frames = env.bulk.frames(member, messages, env.now_ms)

@@ -70,6 +70,8 @@ class Peer:
     """The parts of that heartbeat on which roles and routes depend."""
     is_current: bool = False
     """It is in this datacenter, and has this version of the protocol or a later one."""
+    takes_parts: bool = False
+    """It has such a version, in any datacenter; see bulk.py."""
     outboxes: dict[str, int] = field(default_factory=dict)
     echo_us: int | None = None
     agreed_us: int | None = None
@@ -149,7 +151,8 @@ class Peers:
             peer.breaks_ms.clear()
         peer.newest_boot, peer.newest_sent_us = heartbeat.boot, heartbeat.sent_us
         peer.newest_offset_us = heartbeat.wall_us - heartbeat.sent_us
-        peer.is_current = heartbeat.version >= VERSION and not peer.is_remote
+        peer.takes_parts = heartbeat.version >= VERSION
+        peer.is_current = peer.takes_parts and not peer.is_remote
         peer.outboxes, peer.knows = heartbeat.outboxes, peer.told
         self.updated.update(peer.shards)
         peer.echo_us = wall_us - heartbeat.sent_us

@@ -14,8 +14,9 @@ from typing import Any, Final
 from dynomite_mp.protocol.log.entries import RESET
 from dynomite_mp.protocol.log.messages import Held, Inquiry, Replies, Requests
 from dynomite_mp.protocol.log.records import Request
-from dynomite_mp.replication.log.bulk import LARGE_REPLIES, REPLIES, REQUESTS
+from dynomite_mp.replication.log.bulk import LARGE_REPLIES, REPLIES, channel_of
 from dynomite_mp.replication.log.environment import Environment
+from dynomite_mp.replication.log.peers import REMOTE_SILENCES
 
 REQUESTS_AT_ONCE: Final = 1024
 INQUIRIES: Final = 10  # at least, within a timeout
@@ -154,21 +155,39 @@ class Stream:
             self._inquire_ms = env.now_ms + self._inquiry_ms()
             if self.leader != env.me and env.peers.all[self.leader].is_remote:  # a request may hang its datastore too
                 env.send(self.leader, self._shard, Inquiry(self.term, self.origin, 0))
+                self._extend_all(self._moved_ms())
+        if self.sent and self.leader and not env.peers.is_current(self.leader) and self._is_in_transit():
+            self._resend_ms = max(self._resend_ms, env.now_ms + self._first_patience_ms)
         if not self.sent or env.now_ms <= self._resend_ms:
             return
         if self.leader and env.peers.is_current(self.leader):
             if self._is_inquiring:  # the answer may be waiting behind large requests or replies, or for their copies
-                sent_ms = env.bulk.sent_ms(self.leader, (self._shard, REQUESTS))
-                moved_ms = max(sent_ms, env.bulk.received_ms(self.leader, (self._shard, REPLIES)))
-                moved_ms = max(moved_ms, env.bulk.received_ms(self.leader, (self._shard, LARGE_REPLIES)))
-                for pending in self.sent.values():
-                    self._extend(pending, max(moved_ms, env.busy_ms(self.leader)))
+                self._extend_all(max(self._moved_ms(), env.busy_ms(self.leader)))
             self._is_inquiring, self._resend_ms = True, env.now_ms + self._inquiry_ms()
             env.send(self.leader, self._shard, Inquiry(self.term, self.origin, self._through))
         else:
             self.is_due = True
             self._patience_ms *= 2
             self._resend_ms = env.now_ms + min(self._patience_ms, env.limits.timeout_ms / 2)
+
+    def _moved_ms(self) -> float:
+        """Return when a part of a large request or reply has last arrived."""
+        bulk, leader, shard = self._env.bulk, self.leader, self._shard
+        sent_ms = bulk.sent_ms(leader, (shard, channel_of(self.origin)))
+        if self.origin > RESET:  # the replies to a log's entries are small
+            return sent_ms
+        replied_ms = bulk.received_ms(leader, (shard, REPLIES))
+        return max(sent_ms, replied_ms, bulk.received_ms(leader, (shard, LARGE_REPLIES)))
+
+    def _is_in_transit(self) -> bool:
+        """Return whether a request or a reply may be on its way in parts. A second copy would only follow it."""
+        env = self._env
+        is_arriving = self._moved_ms() > env.now_ms - REMOTE_SILENCES * env.limits.silence_ms
+        return is_arriving or env.bulk.is_sending(self.leader, (self._shard, channel_of(self.origin)))
+
+    def _extend_all(self, progress_ms: float) -> None:
+        for pending in self.sent.values():
+            self._extend(pending, progress_ms)
 
     def _note_progress(self) -> None:
         self._patience_ms, self._is_inquiring = self._first_patience_ms, False

@@ -60,18 +60,18 @@ class Answers:
             self._send_due(address)
 
     def _send_due(self, address: str) -> None:
-        for shard, part in self._bulk.due(address):
+        for shard, part in self._bulk.due(address, self._now_ms):
             self._send(address, PulledPart(shard, part))
 
     def on_receipt(self, address: str, message: PartReceipt) -> None:
         self._bulk.on_receipt(address, message.shard, known(Receipt, message.receipt), self._now_ms)
         self._send_due(address)
 
-    def on_part(self, address: str, message: PulledPart) -> Pulled | None:
-        """Return the message that this part completes."""
-        receipt, whole = self._bulk.on_part(address, message.shard, known(Part, message.part), self._now_ms)
+    def on_part(self, address: str, message: PulledPart) -> list[Pulled]:
+        """Return the messages that this part completes."""
+        receipt, frames = self._bulk.on_part(address, message.shard, known(Part, message.part), self._now_ms)
         self._send(address, PartReceipt(message.shard, receipt))
-        return None if whole is None else known(Pulled, unpack(whole))
+        return [known(Pulled, unpack(frame)) for frame in frames]
 
     def on_pull(self, address: str, pull: Pull) -> None:
         node = self._host.log

@@ -331,7 +331,7 @@ class Mover:
             self._answers.on_receipt(address, message)
         elif isinstance(message, PulledPart):
             self.steps.on_part(address, message.shard, self._now_ms)
-            if pulled := self._answers.on_part(address, message):
+            for pulled in self._answers.on_part(address, message):
                 self.steps.on_answer(pulled)
         else:
             self.steps.on_answer(message)

@@ -10,7 +10,7 @@ from random import Random
 from unittest import mock
 
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide
-from dynomite_mp.replication.datacenters import catch_up, supplier
+from dynomite_mp.replication.datacenters import rounds, supplier
 from dynomite_mp.replication.log.ports import Limits
 from tests.kit.operations import Outcome
 
@@ -144,7 +144,7 @@ class Overflows:
             self._busy.update(name for name in self.values if _writer_of(name) != chosen)
 
     @mock.patch.multiple(supplier, PAGE_KEYS_FIRST=3, PAGE_KEYS_MOST=3)  # so that clients write behind the pages
-    @mock.patch.object(catch_up, "PAGES_AHEAD", 2)
+    @mock.patch.object(rounds, "PAGES_AHEAD", 2)
     def go(self):
         """Return the keys that are wrong."""
         world = self.world

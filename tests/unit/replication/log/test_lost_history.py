@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
-from dynomite_mp.replication.datacenters import catch_up
+from dynomite_mp.replication.datacenters import catch_up, rounds
 from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import Supplier
@@ -17,7 +17,7 @@ from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader,
 
 
 def copy_until(machine, key):
-    with mock.patch.object(catch_up, "PAGES_AHEAD", 1):
+    with mock.patch.object(rounds, "PAGES_AHEAD", 1):
         assert machine.world.run(5, lambda: stored(machine, key))
 
 
@@ -169,7 +169,7 @@ def orphaned_floor(*unsent):
     source.disks, third.disks = {}, {}
     source.start()
     one.start()
-    with mock.patch.object(catch_up, "PAGES_AHEAD", 1):
+    with mock.patch.object(rounds, "PAGES_AHEAD", 1):
         assert world.run(5, lambda: stored(one, "a") == b"new")
     world.run(0.01)
     source.kill()
