@@ -25,6 +25,8 @@ class RemoteFetch(NamedTuple):
     """It only raises `until`."""
     is_portable: bool = False
     """The receiver's datastore cannot read the source's DUMPs."""
+    scanned: dict[int, int] = {}
+    """The receiver has taken a scan that began at this vector. It needs no key that has existed unchanged since."""
 
 
 class RemoteValues(NamedTuple):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.protocol.log.entries import COMMAND, Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
@@ -16,11 +16,12 @@ from dynomite_mp.replication.datacenters.marks import Seen, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
-from dynomite_mp.replication.datacenters.supplier import PAGE_KEYS_MOST
+from dynomite_mp.replication.datacenters.supplier import PAGE_BYTES, PAGE_KEYS_MOST
 
 log = logging.getLogger("dynomite_mp.io")
 
 PAGES_AHEAD: Final = 8
+SMALL_PAGES: Final = 4  # count as one, or the round trip would limit the rate of small keys
 PATIENCE_SILENCES: Final = 4
 CHANGED: Final = Pass(which=Keys.CHANGED)
 """It also follows a scan of all keys, for the marks of the deleted ones."""
@@ -107,7 +108,9 @@ class Round:
         have, cursor = self.vector_for(keys, positions, forks), 0 if keys else self.cursor
         (_, (_, term)), which = self.sources[0], self.passes[0].which
         fetch = RemoteFetch(term, positions.place, number, PAGES_AHEAD, which, cursor, have, keys)
-        self.fetch = fetch._replace(is_portable=self.is_portable)
+        takes_all = which == Keys.CHANGED and self.is_full and not self.has_keys
+        scanned = self.results.get(self.sources[0].shipper.remote.place, {}) if takes_all else {}
+        self.fetch = fetch._replace(is_portable=self.is_portable, scanned=scanned)
         self.index, self.arrived, self.rest, self.moved_ms = 0, {}, [], now_ms
         return self.fetch
 
@@ -174,7 +177,10 @@ class Round:
             self._end_fetch()
             return None
         self.cursor = self.cursor if self.fetch.keys else values.cursor
-        return self.fetch._replace(until=self.index + PAGES_AHEAD, have={}, keys=(), is_credit=True)
+        size_bytes = sum(len(write[COMMAND]) for _, writes, _ in values.rows for write in writes)
+        are_small = not self.has_keys and size_bytes < PAGE_BYTES // SMALL_PAGES
+        until = self.index + PAGES_AHEAD * (SMALL_PAGES if are_small else 1)
+        return self.fetch._replace(until=until, have={}, keys=(), is_credit=True, scanned={})
 
     def _end_fetch(self) -> None:
         assert self.fetch is not None

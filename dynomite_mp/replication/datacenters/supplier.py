@@ -18,7 +18,7 @@ from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteValues
 from dynomite_mp.replication.copy import Cursor
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.marks import Marks, covers, joined
-from dynomite_mp.replication.datacenters.origins import is_base
+from dynomite_mp.replication.datacenters.origins import is_base, seq_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import by_first_key
 from dynomite_mp.replication.log.bulk import VALUES
@@ -135,6 +135,11 @@ class Supplier:
             stored = ((key, positions.resolved(row.marks)) for key, row in rows.items() if not key.startswith(RESERVED))
             marked = ((key, positions.restrict(fetch.place, marks)) for key, marks in stored)
             found = {key: one for key, one in marked if _is_changed(one, fetch) or one.request}
+            if scanned := fetch.scanned.get(positions.origin):
+                seq = seq_of(self._copy.log, scanned)
+                same = [key for key, one in found.items() if rows[key].seq <= seq and not one.request]
+                for key in set(same).difference((yield from self._copy.datastore.missing(same))):
+                    del found[key]
             return max(rows) + b"\0" if len(rows) == scan.page_keys else None, found
         assert isinstance(cursor, int)
         if fetch.keys:

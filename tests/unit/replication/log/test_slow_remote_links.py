@@ -54,8 +54,8 @@ def test_a_full_sync_sends_each_value_once_and_delays_no_heartbeat(keys, size):
     slow_down(world)
     FAULTS["new_machine"](world, new)()
     world.run(2)
-    assert_heard_until(world, new, lambda: has_all(new, keys), 1.5 * TOTAL / RATE)
-    assert world.remote_bytes < 1.2 * TOTAL
+    assert_heard_until(world, new, lambda: not leader(new).exchange.is_filling, 1.5 * TOTAL / RATE)
+    assert has_all(new, keys) and world.remote_bytes < 1.2 * TOTAL
     settled(world)
 
 
