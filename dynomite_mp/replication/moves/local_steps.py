@@ -128,10 +128,11 @@ class LocalSteps:
             return False
         disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]
         next_logs.mark_missed(disks)
-        has_missed = any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
+        has_missed = not disks or any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
         was_paused &= next_logs.last_clock(self._replicas) <= after.switched_us  # it may have learned of that late
         has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in self._replicas)
-        return has_missed and after.switched_us > 0 and (len(after.layout.shards) > 1 or not self._limits.is_cache)
+        has_no_receiver = not disks or len(after.layout.shards) == 1
+        return has_missed and after.switched_us > 0 and not (self._limits.is_cache and has_no_receiver)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
         """Stop this node's elections and full syncs from waiting for the nodes that the map calls dead."""
@@ -358,11 +359,11 @@ class LocalSteps:
             if not self._store.save(replace(self._store.stored, old_writes=OldWritesStep.SEND)):
                 raise Interrupted("the cluster map cannot be written")
 
-        stored, node = self._store.stored, cluster_map.layout.nodes.get(self._store.stored.id)
-        if self._old_writes is None and node and (former := self.former_shards(cluster_map, stored.id)):
+        stored = self._store.stored
+        if self._old_writes is None and (former := self.former_shards(cluster_map, stored.id)):
             if not self._is_free or any(replica.shard.name in former for replica in self._replicas):
                 return None
-            self._old_writes = OldWrites(self._host, cluster_map, node.dc, former, Sender(self._limits, self._send))
+            self._old_writes = OldWrites(self._host, cluster_map, stored.id, former, Sender(self._limits, self._send))
         writes = self._old_writes
         if writes is not None and stored.old_writes is OldWritesStep.COLLECT:
             return collect(writes) if self._is_free else None
@@ -384,8 +385,7 @@ class LocalSteps:
         if self._cleaning is None:
             datastore = self._host.datastore(NAME, ranges)
             self._cleaning = datastore, 0
-            record = yield from datastore.open()
-            if record is not None and self._replicas and self._has_new_data_dir(cluster_map):
+            if (yield from datastore.open()) is not None and self._replicas and self._has_new_data_dir(cluster_map):
                 self._cleaning, self._replicas[0].copy.may_be_outdated = None, True
                 return
             if self._store.stored.awaits_others:  # so that a snapshot from this wait shows its leftovers too

@@ -8,6 +8,7 @@ Its own full sync deletes those writes, and the log of that datacenter brings th
 In an old log of one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can
 look later, and a merge would repeat it. So the values of the written keys are set aside for an operator instead. Those
 of an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
+A node that the switch has removed sets its values aside too, because it has no replica that could settle a conflict.
 
 Invariants:
 - no write from before the switch is sent, because the new logs have it: see ClusterMap.switched_us. Nor is a value
@@ -168,17 +169,17 @@ def _records_in(records: Records) -> Iterator[list[bytes]]:
 
 
 class OldWrites:
-    """`former` are the names of the shards whose files the node has from the old generation."""
+    """`former` are the names of the shards whose files the node has from the old generation. `me` is its id."""
 
-    def __init__(
-        self, host: MoveHost, cluster_map: ClusterMap, datacenter: str, former: Sequence[str], sender: Sender
-    ) -> None:
+    def __init__(self, host: MoveHost, cluster_map: ClusterMap, me: str, former: Sequence[str], sender: Sender) -> None:
+        node = cluster_map.layout.nodes.get(me)
         self.sender = sender
         self._host = host
         self._map = cluster_map
-        self._datacenter = datacenter
+        self._datacenter = node.dc if node else ""
         self._former = former
-        self._merges = len(cluster_map.layout.shards) > 1 and all(_has_clocks(host.disk(name)) for name in former)
+        has_receiver = node is not None and len(cluster_map.layout.shards) > 1
+        self._merges = has_receiver and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._keys = WrittenKeys(self._store, cluster_map.switched_us)
@@ -234,14 +235,21 @@ class OldWrites:
 
     def _set_aside_values(self, keys: Sequence[bytes]) -> Job[None]:
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
-            if (writes := (yield from self._values_of(keys[at : at + PAGE_KEYS_FIRST]))) and self._host.log is not None:
-                self._host.log.set_aside(writes, are_conflicts=True)
+            if writes := (yield from self._values_of(keys[at : at + PAGE_KEYS_FIRST])):
+                self._set_aside(writes, are_conflicts=True)
+
+    def _set_aside(self, writes: Sequence[Write], *, are_conflicts: bool) -> None:
+        if (node := self._host.log) is not None:
+            node.set_aside(writes, are_conflicts)
+            return
+        self._host.set_aside(writes, are_conflicts)
+        log.error("this node has missed a switch, and has set %d writes aside; keep its data_dir", len(writes))
 
     def _forget_prepared(self) -> Job[None]:
         """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
         its keys have changed since."""
         records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
-        names = (shard.name for shard in self._map.layout.shards[self._datacenter])
+        names = (shard.name for shard in self._map.layout.shards.get(self._datacenter, ()))
         if prepared := [name for name in names if (record := records.get(name)) and record.seq == 1]:
             yield self._host.forget(prepared)
 
@@ -297,11 +305,11 @@ class OldWrites:
     def _set_aside_all(self) -> Job[None]:
         """Save every value, because a damaged log does not name all written keys. Most are just outdated."""
         cursor = None
-        while cursor != 0 and (node := self._host.log) is not None:
+        while cursor != 0:
             cursor, keys = yield from self._store.scan(cursor or 0, PAGE_KEYS_FIRST)
             values = yield from self._store.values(keys, False, reading_time_ms(self._host, self._store))
             if writes := existing(self._store, values):
-                node.set_aside(writes, are_conflicts=True)
+                self._set_aside(writes, are_conflicts=True)
 
     def _add_flush(self, timestamp: int) -> None:
         """Add a flush to the writes to save. It does not name the keys that it has kept here. The leader finds the
@@ -386,14 +394,14 @@ class OldWrites:
     def _set_aside_page(self) -> bool:
         """Return whether none is left. A restart sets them aside again."""
         self._next = max(self._next, self._file.first)
-        if self._next <= self._file.last and (node := self._host.log) is not None:
+        if self._next <= self._file.last:
             records = [Saved(*unpack(one)) for one in self._file.read(self._next, READ_BYTES)]
             travelling = [one for one in records if one.content <= Content.VALUES]
             values = [one for one in records if one.content >= Content.VALUES]
             for own, ranges, are_conflicts in (travelling, self._doubtful, False), (values, self._kept, True):
                 owns, operations = self._host.keys_in(ranges), (one for saved in own for one in saved.operations)
                 if writes := [write for one in operations for write in _owned(one, owns)[WRITES]]:
-                    node.set_aside(writes, are_conflicts)
+                    self._set_aside(writes, are_conflicts=are_conflicts)
             self._next += len(records)
         return self._next > self._file.last
 

@@ -8,6 +8,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple, Protocol, Self
 
 from dynomite_mp.datastore.interface import Datastore, Exchange
+from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.moves import Epoch
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.ports import Disk
@@ -165,5 +166,8 @@ class MoveHost(Protocol):
 
     def forget(self, shards: Sequence[str]) -> Exchange:
         """Return the requests that delete the records of these shards."""
+
+    def set_aside(self, writes: Sequence[Write], are_conflicts: bool) -> None:
+        """Like the log's Host.set_aside, for a node that runs no log."""
 
     def remove_files(self, shards: Sequence[str]) -> None: ...

@@ -214,7 +214,8 @@ class MovingDisaster(Disaster):
             if machine.address in self._restored and machine not in self.world.members:
                 self.ledger.excuse(lambda fact: fact in new)
                 self.ledger.removed += new
-            if (machine.stored.map.generation if machine.stored.map else 0) < self.world.map.generation:
+            known, current = machine.stored.map, self.world.map
+            if (known.generation if known else 0) < current.generation or (current.is_paused and not known):
                 self.ledger.outdated += new
             # Another datacenter has a deletion at the time of its reply if it has failed over.
             witnesses = [one.witness for one in new if one.witness]

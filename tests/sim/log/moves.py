@@ -87,6 +87,9 @@ class MoveHost:
     def forget(self, shards):
         return Exchange(self._machine.commands.forget(shards), 1)
 
+    def set_aside(self, writes, are_conflicts):
+        self._machine.set_aside(writes, are_conflicts)
+
     def remove_files(self, shards):
         for name in shards:
             del self._machine.disks[name]

@@ -19,6 +19,7 @@ from dynomite_mp.datastore.log_stores import LOG_STORES
 from dynomite_mp.errors import WIRE_ERRORS
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.node.paths import log_directory
+from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.moves.cluster_map import MapNode
 from dynomite_mp.replication.moves.mover import Mover
@@ -28,6 +29,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
 from dynomite_mp.workers.io.log.files import ShardFiles, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
+from dynomite_mp.workers.io.log.set_aside import append_writes
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -245,6 +247,9 @@ class MoveService:
 
     def forget(self, shards: Sequence[str]) -> Exchange:
         return Exchange(b"".join(self._kind.commands.forget([one]) for one in shards), len(shards) * self._kind.records)
+
+    def set_aside(self, writes: Sequence[Write], are_conflicts: bool) -> None:
+        append_writes(self._context.data_dir, map(self._kind.commands.for_client, writes), are_conflicts)
 
     def remove_files(self, shards: Sequence[str]) -> None:
         for name in shards:

@@ -153,3 +153,20 @@ def test_a_node_from_before_the_first_change_joins_although_its_address_was_adde
     write(second, "SET own v")
     heal()
     assert settle(world) == {b"own": b"v"}
+
+
+def test_a_removed_node_that_is_restored_sets_its_later_writes_aside():
+    world = MovingWorld(1, 1, remote=[(1, 1), (1, 1)], delay_ms=10)
+    world.start()
+    first, _, third = world.members
+    write(third, "SET early old")
+    settle(world)
+    copies = copy_of(third)
+    world.change(remove=[third.datacenter])
+    assert world.run(30, world.has_changed)
+    world.run(5)
+    heal = restore(world, copies)
+    write(third, "SET late new")
+    heal()
+    assert world.run(30, lambda: third.stored.map and not third.stored.old_writes)
+    assert world.saved == {b"late"} and first.store.keys.get(b"early") == b"old"

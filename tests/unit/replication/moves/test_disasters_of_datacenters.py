@@ -20,6 +20,7 @@ SEEDS = {
     "a shard has renamed a key before its fill": 3353,
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
+    "a node loses its map in the pause, takes writes, and is removed": 471,
 }
 
 
