@@ -128,6 +128,8 @@ class Pull(NamedTuple):
     """A random number for each copy. 0: the sender is of release 0.3.0, and takes an answer only as one frame."""
     skip: Sequence[bytes] = ()
     """Large keys that the sender already has."""
+    is_remote: bool = False
+    """The sender is in another datacenter."""
 
 
 class Pulled(NamedTuple):

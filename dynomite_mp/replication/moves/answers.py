@@ -1,7 +1,8 @@
 """Answers the pulls of future owners, and takes the answers to this node's pulls.
 
 The replica's copy.Source reads the values, as it does for a sync. A large answer travels through a Bulk, so it resumes
-after a lost connection, and delays no report or heartbeat.
+after a lost connection, and delays no report or heartbeat. The link to another datacenter may be slow, so nearly
+every answer counts as large there.
 """
 
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import union
 
 ENTRIES_BYTES: Final = 2 << 20
-PART_FACTOR: Final = 8  # parts are larger than between replicas, because the source may be in another datacenter
+PART_FACTOR: Final = 8  # parts are larger than between replicas, because each of them is a frame of its own
 
 
 def is_exact(replica: Replica) -> bool:
@@ -47,6 +48,8 @@ class Answers:
         self._host = host
         self._send = send
         self._bulk = Bulk("", limits._replace(part_bytes=PART_FACTOR * limits.part_bytes), host.nonce)
+        self._remote: set[str] = set()  # the addresses in other datacenters that have pulled
+        self._remote_bulk = Bulk("", limits, host.nonce, self._remote)
         self._whole_bytes = WINDOW * PART_FACTOR * limits.part_bytes
         self._queued: dict[tuple[str, str], int] = {}  # the pull whose answer was queued last, by address and shard
 
@@ -54,17 +57,21 @@ class Answers:
     def _now_ms(self) -> float:
         return self._host.monotonic_us() / 1000
 
+    def _bulk_to(self, address: str) -> Bulk:
+        return self._remote_bulk if address in self._remote else self._bulk
+
     def tick(self) -> None:
-        self._bulk.tick(self._now_ms)
-        for address in self._bulk.queues:
-            self._send_due(address)
+        for bulk in (self._bulk, self._remote_bulk):
+            bulk.tick(self._now_ms)
+            for address in bulk.queues:
+                self._send_due(address)
 
     def _send_due(self, address: str) -> None:
-        for shard, part in self._bulk.due(address, self._now_ms):
+        for shard, part in self._bulk_to(address).due(address, self._now_ms):
             self._send(address, PulledPart(shard, part))
 
     def on_receipt(self, address: str, message: PartReceipt) -> None:
-        self._bulk.on_receipt(address, message.shard, known(Receipt, message.receipt), self._now_ms)
+        self._bulk_to(address).on_receipt(address, message.shard, known(Receipt, message.receipt), self._now_ms)
         self._send_due(address)
 
     def on_part(self, address: str, message: PulledPart) -> list[Pulled]:
@@ -83,20 +90,22 @@ class Answers:
             replica.add_task(self._answer(address, replica, pull, lambda: node.connection))
 
     def _answer(self, address: str, replica: Replica, pull: Pull, connection: Callable[[], int]) -> Job[None]:
-        channel = pull.shard, VALUES
+        (self._remote.add if pull.is_remote else self._remote.discard)(address)
+        channel, bulk = (pull.shard, VALUES), self._bulk_to(address)
+        whole_bytes = bulk.part_bytes(address) if pull.is_remote else self._whole_bytes
 
         def send(part: Pulled) -> None:
             size_bytes = sum(map(len, part.entries)) + sum(len(write[COMMAND]) for write in part.writes or ())
-            if not (part.part or part.has_more or size_bytes > self._whole_bytes):
+            if not (part.part or part.has_more or size_bytes > whole_bytes):
                 self._send(address, part)
                 return
             self._queued[address, pull.shard] = pull.number
-            self._bulk.add(address, channel, pack(part._replace(entries=()) if part.has_more else part), self._now_ms)
+            bulk.add(address, channel, pack(part._replace(entries=()) if part.has_more else part), self._now_ms)
             self._send_due(address)
 
-        if self._bulk.is_sending(address, channel) and self._queued[address, pull.shard] == pull.number:
+        if bulk.is_sending(address, channel) and self._queued[address, pull.shard] == pull.number:
             return
-        self._bulk.cancel(address, channel)
+        bulk.cancel(address, channel)
         if objection := _objection(replica):
             self._send(address, Declined(pull.number, objection))
         elif pulled := (yield from self._read(address, replica, pull)):

@@ -192,6 +192,7 @@ class Intake:
                 source.is_arriving, source.objection = True, ""
 
     def _pull(self, source: Source, pull: Pull) -> None:
+        pull = pull._replace(is_remote=source.nodes[0].dc != self._node.dc)
         source.pull, source.clock_ms, source.is_arriving, source.objection = pull, self.clock_ms, False, ""
         self._send(source.nodes[0], pull)
 

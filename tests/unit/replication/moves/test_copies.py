@@ -10,6 +10,7 @@ from tests.sim.log import runs
 from tests.sim.log.move_disasters import MovingDisaster
 from tests.sim.log.moves import MovingWorld, described
 from tests.sim.log.store import Store
+from tests.sim.log.world import Link
 
 KEYS, LARGE_BYTES = 100, 2_000_000
 SMALL = Limits(recent_bytes=500, part_bytes=1024)
@@ -230,3 +231,19 @@ def test_the_switch_waits_until_a_datacenter_has_its_early_expired_keys_again(mo
     monkeypatch.undo()  # the reload begins late
     assert world.run(60, world.is_settled), described(world)
     assert all(b"expiring" in keys for keys in world.contents(None).values())
+
+
+@pytest.mark.parametrize(("keys", "size"), [(300, 8000), (4, 600_000)], ids=["small", "large"])
+@pytest.mark.parametrize("rate", [0, 100_000])
+def test_a_new_datacenter_gets_each_value_once_over_a_slow_link(keys, size, rate, caplog):
+    world = MovingWorld(1, 3, delay_ms=40)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    for number in range(keys):
+        assert runs.ask(world.members[0], "SET", f"k{number}", "v" * size, level="DC_QUORUM") == b"OK"
+    world.link = Link(bytes_per_s=200_000)
+    world.change(add=[("dc9", "r0")], rate=rate)
+    assert world.run(2 * keys * size / (rate or 200_000), world.has_changed), described(world)
+    assert world.remote_bytes < 1.3 * keys * size and "again" not in caplog.text
+    assert world.run(30, world.is_settled), described(world)
+    assert all(len(one) == keys for one in world.contents(None).values())
