@@ -96,7 +96,7 @@ def _losses(state: Document, option: str, nodes: set[str]) -> set[str]:
 
 def _confirm_losses(contact: Contact, option: str, nodes: set[str], step: str, *, is_agreed: bool) -> None:
     told = _losses(request(contact, "GET", "/recover"), option, nodes)
-    for text in sorted(told):
+    for text in sorted(one for one in told if not any(one in other for other in told - {one})):
         click.echo(f"this gives up {text}", err=True)
     confirm(step, is_agreed=is_agreed)
     if not is_agreed and (more := _losses(request(contact, "GET", "/recover"), option, nodes) - told):

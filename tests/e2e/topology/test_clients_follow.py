@@ -11,6 +11,7 @@ from redis.retry import Retry
 from dynomite_mp.client import DynoRedis
 from dynomite_mp.local_cluster.cluster import LocalCluster
 from dynomite_mp.local_cluster.layout import Layout
+from tests.kit.load.memcache_client import Text
 from tests.kit.nodes import CLIENT_PORT, REPO, Resp, wait_for
 from tests.kit.scenarios.moves import change, fill, start_waiting, started
 
@@ -86,6 +87,29 @@ def test_a_removed_node_redirects_cluster_clients_and_closes_those_that_wait(nod
     assert all("not a member" in str(second.call(*line.split())) for line in ("subscribe news", "dbsize", "keys *"))
     with redis.RedisCluster(second.host, CLIENT_PORT) as seeded:
         assert [node.host for node in seeded.get_nodes()] == [first.host]
+
+
+def test_a_removed_node_confirms_no_change_and_closes_a_client_that_wants_no_replies(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 2}})
+    with second.connect(30) as silent:
+        silent.send("client", "reply", "off")
+        change(first, remove=[second])
+        silent.send("set", "k", "v")
+        assert silent.at_eof()
+    changes = [("function", "load", LIBRARY), ("function", "flush"), ("script", "load", "return 1"), ("swapdb", 1, 2)]
+    for words in (*changes, ("acl", "setuser", "app", "on"), ("acl", "deluser", "app")):
+        assert "not a member" in str(second.call(*words)), words
+
+
+def test_a_removed_cache_refuses_a_flush_and_closes_a_client_that_wants_no_replies(nodes):
+    first, second = started(nodes, {"dc1": {"r1": 2}}, data_store="memcache")
+    with Text(second.host) as silent:
+        assert silent.call(b"version").startswith(b"VERSION")
+        change(first, remove=[second])
+        silent.sock.sendall(b"set k 0 0 1 noreply\r\nv\r\n")
+        assert silent.file.read(1) == b""
+    with Text(second.host) as client:
+        assert b"not a member" in client.call(b"flush_all")
 
 
 @pytest.mark.slow

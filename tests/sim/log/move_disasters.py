@@ -9,6 +9,7 @@ from copy import deepcopy
 from random import Random
 
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters.fill_sources import PART_COSTS
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.ports import Stored
@@ -334,7 +335,9 @@ class MovingDisaster(Disaster):
                         continue
                     self.note("the operator chooses", choice, "because", stuck.reason)
                     self._has_chosen_leader = True
-                    self.ledger.excuse_unheld(self.declared, counts_remote=False)  # the writes that have failed over
+                    # The choice gives up the writes that have failed over, and may replace those of an unfinished sync.
+                    unfinished = self.world.replicas_of(replica.shard) if PART_COSTS in choice.gives_up else []
+                    self.ledger.excuse_unheld([*self.declared, *unfinished], counts_remote=False)
                     machine.happen(machine.life, machine.node.decide, Decide((), choice.leader, False))
                     return
                 if (stuck := replica.diagnosis()) and stuck.choices and stuck.choices[0].leader and replica.trouble:

@@ -21,9 +21,8 @@ from random import Random
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.protocol.log.messages import Contents, Decide
 from dynomite_mp.replication.datacenters.catch_up import FILL
-from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Limits
-from dynomite_mp.replication.log.stored_state import Record
+from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Outcome, Transaction
 
@@ -433,8 +432,7 @@ def _order(choice):
 
 
 def _record_at(machine, shard):
-    stored = unsealed(machine.store.keys.values.get(RESERVED + shard.name.encode()))
-    return stored and Record(*stored)
+    return record_in(machine.store.keys.values.get(RESERVED + shard.name.encode()))
 
 
 def is_filled(machine, shard):

@@ -168,6 +168,9 @@ class MemcacheDispatcher:
         audit.write(session, "flush_all", [b"flush_all", b"%d" % delay_s])
         if context.has_objection():
             return error_line("other_placement")
+        if context.successors:
+            session.is_closing = True  # it may have sent noreply
+            return error_line("no_member")
         if context.is_alone:
             return await self._flush_alone(session, delay_s)
         if context.command_path.is_logged and not delay_s:

@@ -7,6 +7,7 @@ Invariant: no client waits for a message, an element or an invalidation at a nod
 
 from typing import Final
 
+from dynomite_mp.config.values import AclScope
 from dynomite_mp.protocol.redis.commands import Command
 from dynomite_mp.protocol.redis.framer import frame_keys
 from dynomite_mp.protocol.redis.replies import error_line
@@ -18,8 +19,10 @@ from dynomite_mp.workers.io.commands.sessions import Session
 
 WITH_CHANNEL: Final = frozenset({"publish", "spublish", "ssubscribe"})
 REFUSED: Final = WITH_CHANNEL.union(
-    ("subscribe", "psubscribe", "flushdb", "flushall", "dbsize", "keys", "scan", "randomkey")
+    ("subscribe", "psubscribe", "flushdb", "flushall", "swapdb", "dbsize", "keys", "scan", "randomkey"),
+    ("function|load", "function|delete", "function|flush", "function|restore", "script|load", "script|flush"),
 )
+OF_USERS: Final = frozenset({"acl|setuser", "acl|deluser", "acl|load"})
 OF_DATASTORE: Final = ("script|", "function|", "config|set", "config|resetstat", "monitor")
 
 
@@ -39,7 +42,11 @@ class Outside:
         if not keys and row.key_spec != "none":
             keys = frame_keys(request(*words)).keys
         moved = self._cluster.moved(session, keys[0]) if keys else b""
-        return moved or (error_line("no_member") if row.name in REFUSED else b"")
+        is_shared = row.name in OF_USERS and self._context.config.acl_scope is AclScope.CLUSTER
+        is_refused = is_shared or row.name in REFUSED
+        if session.unanswered and (keys or is_refused):  # after CLIENT REPLY OFF, only the close tells the client
+            session.is_closing = is_refused = True
+        return moved or (error_line("no_member") if is_refused else b"")
 
     def close_waiting_clients(self) -> None:
         """Call it when the node has been removed. A blocked client still gets an element that is on its way."""

@@ -144,7 +144,13 @@ cdef class Answers:
         return HOLD
 
     cdef int stop_at_gate(self, SourceConn source) except -1:
-        return self.hold(source, 0, False) if self.gate < 0 else self.refuse(source, <uint16_t>self.gate)
+        if self.gate < 0:
+            return self.hold(source, 0, False)
+        cdef size_t before = buf_len(&source.outbuf)
+        cdef int taken = self.refuse(source, <uint16_t>self.gate)
+        if source.fd >= 0 and not queue_len(&source.queue) and buf_len(&source.outbuf) == before:
+            source.finish()                     # with noreply, only the close tells the client to go elsewhere
+        return taken
 
     def set_gate(self, int gate):
         """Requests with keys go on (0), are held (-1), or get the error with this code."""

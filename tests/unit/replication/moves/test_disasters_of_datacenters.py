@@ -21,6 +21,8 @@ SEEDS = {
     "a clock is ahead while the replicas are frozen": 4805,
     "the source of a fill knows an origin only for other keys": 4983,
     "a node loses its map in the pause, takes writes, and is removed": 471,
+    "an unfinished full sync and its source are rolled back": 2654,
+    "a position has a flipped bit when the operator chooses": 2747,
 }
 
 
