@@ -36,7 +36,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
-from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
+from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Remains, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.datacenters import old_keys, rollbacks, rounds
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
 from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
@@ -82,6 +82,7 @@ class CatchUp:
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
         self._held = {} if copy.has_position else old_keys.held_writes(copy, positions.place)
+        self._part = {old_keys.PART: 1} if copy.remains is Remains.PART else {}
         self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
         # At a cluster's first start, the other datacenters may not be running yet.
         self._may_be_first = self._held == old_keys.UNKNOWN and not has_generation(env.me)
@@ -94,11 +95,16 @@ class CatchUp:
         """Return the origins that account for the keys of a leader that has lost its position."""
         if not (yield from self._copy.has_keys()):
             return {}
-        return {FILL: 1} if (yield from old_keys.predate_switch(self._copy)) else {FILL: 1, **self._held}
+        held = {} if (yield from old_keys.predate_switch(self._copy)) else self._held
+        return {FILL: 1, **held, **self._part}
 
     def begin(self) -> Job[None]:
         self._has_served = self._is_new and (yield from self._copy.has_keys())
         self._began_ms = self._env.now_ms
+
+    @property
+    def _statuses(self) -> list[RemoteStatus]:
+        return [one.status for one in self._shippers.values() if one.status]
 
     @property
     def _is_new(self) -> bool:
@@ -159,7 +165,7 @@ class CatchUp:
         sources = {one: one.status for one in self._shippers.values() if one.status and one.status.supplies}
         if self._round and not all(one in sources and one.target == own for one, own in self._round.sources):
             self._round, self._interrupted = None, self._round
-        told = (one.status.origins for one in self._shippers.values() if one.status)
+        told = (one.origins for one in self._statuses)
         self.forks = rollbacks.forks_in((self._copy.origins, *told), self.forks)
         is_filling, self._left = self._needs_fill(sources), dict(self._departures())
         if (spread := self.floors.spread()) and all(map(self.has_supplied, self._shippers.values())):
@@ -167,7 +173,8 @@ class CatchUp:
         self._blocked, self._overtaking, self.coming = [], [], {}
         if self._is_outdated:
             sources, has_heard = self._fills.followers(sources), all(one.status for one in self._shippers.values())
-            self._gives_up |= not sources and (has_heard or (self._may_be_first and not self._is_early))
+            is_due = has_heard or (self._may_be_first and not self._is_early)
+            self._gives_up |= is_due and not (sources or old_keys.must_wait(self._copy.origins, self._statuses))
             whole = self._fills.of_datacenters(sources, self._may_replace)
             self._blocked, sources = [] if whole or self._round else list(sources), whole
         is_empty = (self._is_undecided or self._has_begun_fill) and not self._is_outdated
@@ -198,7 +205,7 @@ class CatchUp:
     @property
     def awaits_decision(self) -> bool:
         """Whether a shard that is deciding about its keys may fill this one. A merged entry would prevent that."""
-        return self._is_new and any(old_keys.is_deciding(one.status) for one in self._shippers.values() if one.status)
+        return self._is_new and any(map(old_keys.is_deciding, self._statuses))
 
     def _needs_fill(self, sources: Sources) -> bool:
         if self.holds_entries or not self._is_new:
@@ -342,7 +349,8 @@ class CatchUp:
         if gives_up:
             self._interrupted = None
             merged = self._fills.merged_before(is_chosen=self._preferred == self._env.datacenter)
-            return {FILL: origins[FILL] + 1, **self._positions.new_base(), **merged}
+            base = self._positions.new_base(one.origins for one in self._statuses)
+            return {FILL: origins[FILL] + 1, **base, **merged}
         left, self._left = {one: clock for one, clock in self._left.items() if clock > origins.get(one, 0)}, {}
         return {**left, NOTICE: self._copy.log.number_of(self._copy.log.last + 1)} if left else {}
 

@@ -4,11 +4,12 @@
     one has, and it has all writes of that log             a full sync replaces the keys
     one has, and it may be missing writes of the keys      an operator decides
 
+In the first row, the remains of an unfinished sync are added last, so that they replace no value of a whole copy.
 If only some shards of a datacenter have followed the log, the first row applies to the keys of its other shards.
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
@@ -28,11 +29,18 @@ from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 HELD, HELD_BASE = slot(Slot.HELD), slot(Slot.HELD, 1)
+PART: Final = slot(Slot.PART)
 UNKNOWN: Final = {HELD: UNLIMITED}
 
 
 def is_deciding(status: RemoteStatus) -> bool:
     return status.is_filling and HELD in status.origins
+
+
+def must_wait(own: Mapping[int, int], others: Iterable[RemoteStatus]) -> bool:
+    """Return whether the keys are from an unfinished sync, and a shard with a whole copy has not decided yet."""
+    whole = (one.origins for one in others if not (PART in one.origins or slot(Slot.COPIED) in one.origins))
+    return PART in own and any(origins.get(slot(Slot.FILL), 0) % 2 for origins in whole)
 
 
 def had_log(origins: Mapping[int, int]) -> bool:

@@ -63,6 +63,7 @@ class Slot(IntEnum):
     EXPIRED = 22  # the last entry that has accepted an early expiry, or the loss of all items of a cache;
     # of a place: the last one that it was scanned for
     OFFSET = 23  # only in Entry.seen, of Limits.machine_boot; see deadlines.py
+    PART = 24  # 1 if the keys without a position are the remains of an unfinished sync
 
 
 class Sync(IntEnum):

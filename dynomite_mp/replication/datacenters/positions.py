@@ -130,9 +130,13 @@ class Positions:
         former = {self.origin: self._copy.log.number_of(fork), slot(Slot.END, self.origin): fork}
         return {**former, RESET: reset, START: fork}
 
-    def new_base(self) -> dict[int, int]:
-        """Return an origin for the keys that no entry has written. The other datacenters then scan all keys."""
-        return {origin_of(self.place, self._env.host.nonce(), {}): max(self._env.wall_ms() // 1000, BASE_LEAST)}
+    def new_base(self, others: Iterable[Mapping[int, int]] = ()) -> dict[int, int]:
+        """Return an origin for the keys that no entry has written. The other datacenters then scan all keys.
+
+        The values of the older base win. So this one is later than all known bases, whatever the clocks say."""
+        known = (last for one in (self._copy.origins, *others) for last in remote_origins(one).values())
+        number = max(self._env.wall_ms() // 1000, BASE_LEAST, *(last + 1 for last in known if is_base(last)))
+        return {origin_of(self.place, self._env.host.nonce(), {}): number}
 
     def fork_before(self, theirs: Mapping[int, int]) -> int | None:
         """Return the last shared entry, if another datacenter has writes of entries that this log is missing."""

@@ -212,7 +212,8 @@ class Round:
             return self.notices
         if self.mode is Mode.ADDS:
             bases = {place: {one: n for one, n in seen.items() if is_base(n)} for place, seen in self.results.items()}
-            return positions.raised(bases) | (positions.new_base() if self._joins_bases(positions) else {})
+            own = positions.new_base(bases.values()) if self._joins_bases(positions) else {}
+            return positions.raised(bases) | own
         origins = positions.raised(self.results) | self.notices
         for origin in {one for seen in self.results.values() for one in seen if place_of(one) not in self.results}:
             if place_of(origin) != positions.place and origins[origin] > stored.get(origin, 0):

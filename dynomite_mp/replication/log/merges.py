@@ -79,6 +79,8 @@ class Values(NamedTuple):
 @dataclass(slots=True)
 class Source:
     merge: Merge
+    since: int
+    """The entry behind which the merge reads the log. A later request may need an earlier one."""
     idle_rounds: int = 0
     flush: LaterKeys | None = None
     flush_number: int = 0
@@ -113,11 +115,11 @@ class Merges:
 
     def _source_of(self, request: Request) -> Source:
         name, content, *_ = request.payload
-        if (source := self._sources.pop(name, None)) is None:
+        if (source := self._sources.pop(name, None)) is None or request.since < source.since:
             self._sources = dict(list(self._sources.items())[-MERGES_KEPT:])
             first_us = content[0][TIMESTAMP] if request.kind == MERGE else 0
             memory = self._copy.scratch(), self._env.limits.history_bytes
-            source = Source(Merge(self._copy, *memory, name, request.since, first_us))
+            source = Source(Merge(self._copy, *memory, name, request.since, first_us), request.since)
             self._env.host.count("log_incomplete_merges", not source.merge.is_complete)
         self._sources[name], source.idle_rounds = source, 0
         return source

@@ -13,14 +13,16 @@ from statistics import median_high
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore
-from dynomite_mp.protocol.log.entries import COMMAND, KEYS, WRITES, unpack
+from dynomite_mp.protocol.log.entries import COMMAND, KEYS, TIMESTAMP, WRITES, entry_of, unpack
 from dynomite_mp.protocol.log.messages import AT_ANY, AT_MAJORITY, MERGE, VALUES, Replies, Requests
 from dynomite_mp.protocol.log.moves import Merged, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.records import Request
+from dynomite_mp.replication.datacenters.marks import FLOOR_KEY
+from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.merges import additions
-from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.replication.log.ports import Change, Limits
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import Layout, MapNode
@@ -44,6 +46,18 @@ def reading_time_ms(host: MoveHost, store: Datastore) -> int:
     """
     skews_us = host.log.clock_skews_us() if host.log is not None and store.counts_by_node_clock else {}
     return (host.wall_us() - median_high([0, *skews_us.values()])) // 1000
+
+
+def first_clock(entries: EntryLog) -> int:
+    """Return the clock of the log's oldest entry, or 0 if it has none."""
+    return next((entry_of(one).clock for one in entries.read(entries.first, 0)), 0)
+
+
+def first_named_clock(entries: EntryLog, after: int) -> int:
+    """Return the clock of the oldest entry whose keys the log or the table has. `after` is the entry before it."""
+    if after + 1 >= entries.first:
+        return first_clock(entries)
+    return entries.changes.get([FLOOR_KEY]).get(FLOOR_KEY, Change(0, 0)).timestamp
 
 
 def serving_leader(replica: Replica) -> Leader | None:
@@ -157,11 +171,16 @@ class Merger:
 
 def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) -> Request:
     """Build the merge request for an entry. Older values go underneath the shard's writes only if it knows all of
-    those. Otherwise its keys stay, and the values that differ from them are set aside."""
+    those. Otherwise its keys stay, and the values that differ from them are set aside.
+
+    Other writes meet only the history that the shard still has, if that reaches back to their time. Otherwise they meet
+    the whole log, so that the missing part does not count as "not written"."""
     _, number, operations, present = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:
-        return Request(number, MERGE, level, 0, (page.source, operations, present), max(known_after, 1), 0)
+        is_known = 0 < first_named_clock(copy.log, known_after) <= min(one[TIMESTAMP] for one in operations)
+        since = max(known_after, 1) if is_known else 1
+        return Request(number, MERGE, level, 0, (page.source, operations, present), since, 0)
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, level, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]

@@ -55,18 +55,17 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters.marks import FLOOR_KEY
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
-from dynomite_mp.replication.log.ports import Change, Disk, Records
+from dynomite_mp.replication.log.ports import Disk, Records
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
-from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
+from dynomite_mp.replication.moves.merging import Sender, first_clock, first_named_clock, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
 from dynomite_mp.replication.moves.written_keys import WrittenKeys
@@ -147,18 +146,6 @@ def _has_clocks(disk: Disk) -> bool:
     """Return whether the log's entries were made for several datacenters."""
     entries = EntryLog(disk)
     return all(one.is_sent or one.seen for one in map(entry_of, entries.read(entries.last, 0)))
-
-
-def _first_clock(entries: EntryLog) -> int:
-    """Return the clock of the log's oldest entry, or 0 if it has none."""
-    return next((entry_of(one).clock for one in entries.read(entries.first, 0)), 0)
-
-
-def _first_named_clock(entries: EntryLog) -> int:
-    """Return the clock of the oldest entry whose keys the log or the table has."""
-    if entries.acknowledged_after + 1 >= entries.first:
-        return _first_clock(entries)
-    return entries.changes.get([FLOOR_KEY]).get(FLOOR_KEY, Change(0, 0)).timestamp
 
 
 def _records_in(records: Records) -> Iterator[list[bytes]]:
@@ -272,7 +259,7 @@ class OldWrites:
         _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
         if last_elected < entries.last:
             self._outbox_after_us = 0
-        if not (self._merges and (entries.first <= 1 or 0 < _first_clock(entries) <= switched_us)):
+        if not (self._merges and (entries.first <= 1 or 0 < first_clock(entries) <= switched_us)):
             yield from self._collect_table(entries, last_elected)
         for page in entries.pages(0):
             for entry in (one for one in page if one.clock > switched_us or not self._merges):
@@ -282,7 +269,8 @@ class OldWrites:
                 self._add(origin, entry.clock, entry.operations, entry.present, after_us)
             yield from self._store.pause()
         self._has_gap |= last_elected < entries.acknowledged_after
-        self._has_gap |= self._merges and entries.acknowledged_after > 0 and _first_named_clock(entries) > switched_us
+        if self._merges and entries.acknowledged_after:
+            self._has_gap |= first_named_clock(entries, entries.acknowledged_after) > switched_us
 
     def _collect_table(self, entries: EntryLog, last_elected: int) -> Job[None]:
         """Note the keys of the entries that the log had no room for."""

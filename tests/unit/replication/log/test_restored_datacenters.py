@@ -224,6 +224,26 @@ def test_the_writes_from_before_it_learns_the_map_stay(remote):
     assert world.misplaced() == []
 
 
+@pytest.mark.parametrize("is_write_older", [True, False])
+def test_a_write_is_set_aside_only_if_the_receivers_history_does_not_reach_back_to_it(is_write_older):
+    world, copies = changed((1, 1))
+    restored, receivers = stop(world, "dc2"), [one for one in world.members if one.datacenter == "dc1"]
+    heal = apart(world, restored)
+    start(restored, copies, with_position=True)
+    world.run(3)
+    if is_write_older:
+        assert ask(restored[0], "SET", "{a}key", "v", level="DC_QUORUM") == b"OK"
+    assert ask(receivers[0], "DEL", "{a}key") == 0
+    assert ask(receivers[0], "SET", "{a}other", "v") == b"OK"
+    world.run(0.5)
+    for log in (replica.copy.log for one in receivers for replica in one.node.replicas.values()):
+        log.trim(log.last, 0, 1 << 30)
+    if not is_write_older:
+        assert ask(restored[0], "SET", "{a}key", "v", level="DC_QUORUM") == b"OK"
+    heal()
+    assert (b"{a}key" in settle(world), b"{a}key" in world.saved) == (not is_write_older, is_write_older)
+
+
 @pytest.mark.parametrize("is_value_first", [False, True])
 def test_a_write_counts_once_if_another_replica_sends_its_value(is_value_first, monkeypatch):
     world, copies = changed((2, 1))

@@ -23,6 +23,8 @@ SEEDS = {
     "a node loses its map in the pause, takes writes, and is removed": 471,
     "an unfinished full sync and its source are rolled back": 2654,
     "a position has a flipped bit when the operator chooses": 2747,
+    "a write from before a node knew the map meets a later deletion that the table has lost": 3255,
+    "all datacenters have lost their positions, and two have only a part of their keys": 3330,
 }
 
 
