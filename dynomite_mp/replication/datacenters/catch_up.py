@@ -36,7 +36,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
-from dynomite_mp.protocol.log.messages import CatchingUp, Decide, Remains, RemoteFetch, RemoteStatus, RemoteValues
+from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.datacenters import old_keys, rollbacks, rounds
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
 from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
@@ -81,22 +81,12 @@ class CatchUp:
         self._searched: set[tuple[int, int]] = set()  # see Round.search
         self._has_served = self._gives_up = False
         self._left: dict[int, int] = {}  # see Slot.LEFT
-        self._held = {} if copy.has_position else old_keys.held_writes(copy, positions.place)
-        self._part = {old_keys.PART: 1} if copy.remains is Remains.PART else {}
+        self.old_keys = old_keys.OldKeys(copy, positions.place, has_generation=has_generation(env.me))
         self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
-        # At a cluster's first start, the other datacenters may not be running yet.
-        self._may_be_first = self._held == old_keys.UNKNOWN and not has_generation(env.me)
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
         self.forks: Seen = {}  # see rollbacks.py
         self.coming: Seen = {}
         """What the shard is missing, and can get by a catch-up."""
-
-    def origins_of_keys(self) -> Job[dict[int, int]]:
-        """Return the origins that account for the keys of a leader that has lost its position."""
-        if not (yield from self._copy.has_keys()):
-            return {}
-        held = {} if (yield from old_keys.predate_switch(self._copy)) else self._held
-        return {FILL: 1, **held, **self._part}
 
     def begin(self) -> Job[None]:
         self._has_served = self._is_new and (yield from self._copy.has_keys())
@@ -173,7 +163,7 @@ class CatchUp:
         self._blocked, self._overtaking, self.coming = [], [], {}
         if self._is_outdated:
             sources, has_heard = self._fills.followers(sources), all(one.status for one in self._shippers.values())
-            is_due = has_heard or (self._may_be_first and not self._is_early)
+            is_due = has_heard or (self.old_keys.may_be_first and not self._is_early)
             self._gives_up |= is_due and not (sources or old_keys.must_wait(self._copy.origins, self._statuses))
             whole = self._fills.of_datacenters(sources, self._may_replace)
             self._blocked, sources = [] if whole or self._round else list(sources), whole

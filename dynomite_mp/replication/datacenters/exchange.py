@@ -118,7 +118,7 @@ class Peering:
             self._clock = self._entry_clock.resume(newest)
             self._written = self._written if newest.is_sent else newest.seen.get(WRITTEN, self._written)
         if has_lost_position:
-            of_keys = yield from self.catch_up.origins_of_keys()
+            of_keys = yield from self.catch_up.old_keys.origins()
             copy.origins = copy.origins_with(({START: copy.log.last, **of_keys},))
         elif may_miss_entries:
             yield from rollbacks.renew_origin(copy, self._positions, has_replicas=self._has_replicas)

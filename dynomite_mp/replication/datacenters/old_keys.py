@@ -14,7 +14,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOURCE, WRITES, entry_of
-from dynomite_mp.protocol.log.messages import Contents, RemoteStatus
+from dynomite_mp.protocol.log.messages import Contents, Remains, RemoteStatus
 from dynomite_mp.replication.datacenters.origins import (
     MISSED_SWITCH,
     WRITTEN,
@@ -31,6 +31,24 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 HELD, HELD_BASE = slot(Slot.HELD), slot(Slot.HELD, 1)
 PART: Final = slot(Slot.PART)
 UNKNOWN: Final = {HELD: UNLIMITED}
+
+
+class OldKeys:
+    """What a new leader knows about its keys, from before its log begins anew."""
+
+    def __init__(self, copy: LocalCopy, place: int, *, has_generation: bool) -> None:
+        self._copy = copy
+        self._held = {} if copy.has_position else held_writes(copy, place)
+        self._part = {PART: 1} if copy.remains is Remains.PART else {}
+        # At a cluster's first start, the other datacenters may not be running yet.
+        self.may_be_first = self._held == UNKNOWN and not has_generation
+
+    def origins(self) -> Job[dict[int, int]]:
+        """Return the origins that account for the keys of a leader that has lost its position."""
+        if not (yield from self._copy.has_keys()):
+            return {}
+        held = {} if (yield from predate_switch(self._copy)) else self._held
+        return {slot(Slot.FILL): 1, **held, **self._part}
 
 
 def is_deciding(status: RemoteStatus) -> bool:
