@@ -469,7 +469,7 @@ class CatchUp:
         origins |= positions.copying(values.seen, mine)
         origins[slot(Slot.PAGE, origin, 1)] = values.seen[origin]
         if not own.logged and mode is not Mode.ADDS:
-            origins |= self.floors.stored(shipper)
+            origins |= self.floors.stored(shipper, values.clock)
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
         origins |= own.decision if is_first else {}

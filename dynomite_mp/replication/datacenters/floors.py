@@ -52,9 +52,10 @@ class Floors:
             floor = joined(floor, {origin: min(copied, last)})
         return {origin: last for origin, last in floor.items() if last > mine.get(origin, 0) and not is_base(last)}
 
-    def stored(self, source: Shipper) -> dict[int, int]:
-        """Return the origins that record the floor of a source whose values the shard takes."""
-        return {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.missing(source).items()}
+    def stored(self, source: Shipper, clock: int) -> dict[int, int]:
+        """Return the origins that record the floor of a source whose values the next entry takes."""
+        found = {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.missing(source).items()}
+        return found and {**found, slot(Slot.UNNAMED): self._copy.log.last + 1, slot(Slot.UNNAMED, 1): clock}
 
     def _of_source(self, source: int, mine: Seen) -> tuple[Seen, Seen]:
         """Return the floor copied from that place, and the part of it that a vector can still cover."""

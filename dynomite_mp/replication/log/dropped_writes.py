@@ -2,6 +2,7 @@
 
     the table of changed keys has those entries    each key's last write, replacement and deadline
     the table does not reach back                  any key may have any write up to Scan.known_us
+    a catch-up has copied a floor                  any missing key may have been deleted up to the time of that copy
 
 Invariants:
 - a missing history never counts as "not written";
@@ -12,6 +13,7 @@ from collections.abc import Iterable
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import DATABASE, KEYS, KIND, OVERWRITE, Write
+from dynomite_mp.replication.datacenters.origins import Slot, slot
 from dynomite_mp.replication.log.change_table import REQUEST_KEY, rows_about
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -20,6 +22,8 @@ from dynomite_mp.replication.log.rebase import entry_of_prior_keys
 from dynomite_mp.replication.log.renewals import MARGIN_MS
 from dynomite_mp.replication.log.scans import Scan
 
+UNNAMED_SEQ, UNNAMED_CLOCK = slot(Slot.UNNAMED), slot(Slot.UNNAMED, 1)
+
 
 class DroppedWrites:
     """The base of history.Merge, which describes the arguments."""
@@ -27,6 +31,7 @@ class DroppedWrites:
     def __init__(self, copy: LocalCopy, source: int, since: int, first_us: int) -> None:
         self._copy = copy
         self._concurrent_us = 0 if since else first_us
+        self._began_empty = not since
         since = max(since, entry_of_prior_keys(copy.log))  # they are older than all writes
         self._source = source
         self.scan = Scan(since, since)
@@ -57,9 +62,15 @@ class DroppedWrites:
         """Return whether any key may have a concurrent write after that time, which nothing shows."""
         return self.has_unknown_writes and self.scan.known_us > max(after_us, self._concurrent_us)
 
+    @property
+    def copied_us(self) -> int:
+        """Since the logs diverged, a catch-up has claimed writes up to this time without their keys. 0: none has."""
+        origins = self._copy.origins
+        return 0 if self._began_empty or origins.get(UNNAMED_SEQ, 0) <= self._since else origins[UNNAMED_CLOCK]
+
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""
-        return self.has_unknown_writes and 0 < timestamp < self.scan.known_us
+        return 0 < timestamp < max(self.scan.known_us if self.has_unknown_writes else 0, self.copied_us)
 
     def look_for_gone(self, keys: Iterable[bytes], now_ms: int) -> Job[None]:
         """Find the keys that may have expired by a deadline which the log no longer shows."""
@@ -86,6 +97,9 @@ class DroppedWrites:
         """Take the next write of one key. Return whether a write that the log no longer has may conflict with it, or
         may be the same request."""
         key = write[KEYS][0]
+        if self.is_complete:
+            self._unordered.update([hash(key)] if self.predates_history(timestamp) else ())
+            return hash(key) in self._unordered
         rows = self._copy.log.changes.get((*rows_about(key, write[DATABASE]), REQUEST_KEY % origin))
         own, executed = rows.pop(key, Change(0, 0)), rows.pop(REQUEST_KEY % origin, Change(0, 0)).timestamp
         own = Change(0, 0) if self._is_from_source(own) else own
@@ -107,13 +121,16 @@ class DroppedWrites:
 
     def _beside_dropped(self, key: bytes, timestamp: int, merged: list[Write]) -> list[Write]:
         """Adapt merged writes to this side's writes of the key that the log no longer has."""
-        if self.is_complete or self._outlives_flush(key):
+        is_before_copy = 0 < timestamp < self.copied_us
+        if (self.is_complete and not is_before_copy) or self._outlives_flush(key):
             return merged
         row, may_be_any = self._dropped_row(key), self._copy.log.acknowledged_after > self._since
         if row.replaced_after(self._since) > timestamp:
             return []
         if (rules := self._copy.datastore.flush_rules) is None:
             return merged
+        if is_before_copy:
+            return rules.beside_unknown(merged, True)
         if not (may_be_any or 0 < row.seq < self._first or self._since < row.replaced_seq < self._first):
             return merged
         latest_us = max(row.timestamp if row.seq < self._first else 0, self.scan.known_us if may_be_any else 0)
@@ -123,7 +140,7 @@ class DroppedWrites:
         """Return whether the leader's side may have written the key later, in an entry that its log does not have. A
         write without a majority gives way if that is not known."""
         if self.is_complete:
-            return False
+            return not is_entry and self.predates_history(timestamp) and not self._outlives_flush(write[KEYS][0])
         log, key = self._copy.log, write[KEYS][0]
         keys = (key,) if self._outlives_flush(key) else rows_about(key, write[DATABASE])
         changes = log.changes.get(keys)  # first, because damage to the table shortens its span

@@ -72,7 +72,6 @@ class Merge(DroppedWrites):
     ) -> None:
         super().__init__(copy, source, since, first_us)
         self._scratch, self._most_bytes, self._loaded_bytes = scratch, most_bytes, 0
-        self._began_empty = not since
         self._was_here: dict[bytes, bool] = {}  # by key, if the other side began empty
         self._loaded: dict[bytes, KeyHistory] = {}
         self._accumulated: dict[bytes, str] = {}

@@ -258,7 +258,7 @@ class Merges:
         """Set aside the writes of unknown order. Return the operations without them, and those writes. A cache deletes
         the items instead."""
         datastore, ordered, unordered = self._copy.datastore, list[Operation](), list[Write]()
-        if merge.is_complete or datastore.flush_rules:
+        if (merge.is_complete and not merge.copied_us) or datastore.flush_rules:
             return list(operations), []
         for origin, number, timestamp, reply, writes, source in operations:
             kept: list[Write] = []

@@ -57,6 +57,29 @@ def test_a_write_is_set_aside_only_if_the_receivers_history_does_not_reach_back_
     assert (b"{a}key" in settle(world), b"{a}key" in world.saved) == (not is_write_older, is_write_older)
 
 
+@pytest.mark.parametrize("is_write_older", [True, False])
+def test_a_write_undoes_no_deletion_that_the_receiver_has_copied_without_its_key(is_write_older):
+    world, copies = changed((1, 1), (1, 1))
+    restored, (third,) = stop(world, "dc2"), [one for one in world.members if one.datacenter == "dc3"]
+    heal = apart(world, restored)
+    start(restored, copies, with_position=True)
+    world.run(3)
+    if is_write_older:
+        assert ask(restored[0], "SET", "key", "v", level="DC_QUORUM") == b"OK"
+    receivers = stop(world, "dc1")
+    assert [ask(third, *words.split(), level="DC_QUORUM") for words in ("SET key x", "DEL key")] == [b"OK", 1]
+    assert ask(third, "SET", "other", "v", level="DC_QUORUM") == b"OK"
+    world.run(1)
+    for log in (replica.copy.log for replica in third.node.replicas.values()):
+        log.trim(log.last, 0, 1 << 30)
+    start(receivers)
+    world.run(8)
+    if not is_write_older:
+        assert ask(restored[0], "SET", "key", "v", level="DC_QUORUM") == b"OK"
+    heal()
+    assert (b"key" in settle(world), b"key" in world.saved) == (not is_write_older, is_write_older)
+
+
 @pytest.mark.parametrize("is_value_first", [False, True])
 def test_a_write_counts_once_if_another_replica_sends_its_value(is_value_first, monkeypatch):
     world, copies = changed((2, 1))
