@@ -375,7 +375,7 @@ class CatchUp:
         if own is None or own.fetch is not None or not own.sources:
             return None
         needs_marks = self.forks or (own.has_keys is None and self._positions.copied_at(self._copy.log.last))
-        if needs_marks and not self._copy.log.index(self._copy.log.last):  # so that no client waits for all of it
+        if needs_marks and not self._copy.log.index_slice():  # so that no client waits for all of it
             return self._copy.datastore.pause()
         if own.has_keys is None or own.passes[0].is_own:
             return self._look(own)

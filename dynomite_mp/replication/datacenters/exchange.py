@@ -87,7 +87,7 @@ class Peering:
         self._seen_by: dict[int, Seen] = {}  # by place: what its last entry had seen
         self.keep_from = 0  # no entry before this one is concurrent with any that is still to come
         self._rank = sorted([env.datacenter, *env.remote]).index(env.datacenter) % RANKS
-        self._clock = self._quiet_bytes = self._written = self.last_sent = 0
+        self._clock = self._quiet_bytes = self._ships_us = self._written = self.last_sent = 0
         self.homes = Homes(env, shard)
         self._unconfirmed = {name: UnconfirmedKeys(copy.log) for name in env.remote}
         self._held: dict[int, deque[Asked]] = {}  # by origin
@@ -241,12 +241,14 @@ class Peering:
             self.ship()
 
     def ship(self) -> None:
+        """A backlog gets at most half of the time. Otherwise clients would wait for a page for each queued reply."""
         has_work = any(one.status and (one.has_unsent or not one.is_current) for one in self.shippers)
-        if has_work and self._may_send:
+        if has_work and self._may_send and (began_us := self._env.monotonic_us()) >= self._ships_us:
             self._own_forks.has_shipped = True
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(self.origin, current)
+            self._ships_us = 2 * self._env.monotonic_us() - began_us if self.has_unsent else 0
 
     @property
     def has_unsent(self) -> bool:

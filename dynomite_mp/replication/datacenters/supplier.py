@@ -29,7 +29,7 @@ from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
 
 PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
 PAGE_BYTES_MOST = 4 * PAGE_BYTES  # of the values in the datastore's memory
-INDEXED_BYTES = 64 << 10  # of the log, between two turns of the clients
+SLICES_PER_PAGE = 8  # of the index; the receiver allows only a few pages in each round trip
 
 
 @dataclass(slots=True)
@@ -39,6 +39,7 @@ class Scan:
     cursor: Cursor | None
     page_keys: int
     index: int = 0
+    slices: int = 0
 
 
 class Supplier:
@@ -83,8 +84,12 @@ class Supplier:
         jumps, remote = env.clock_jumps, positions.remote[fetch.place].shard
         yield from copy.datastore.pause()
         cursor, found = scan.cursor, dict[bytes, Marks]()
-        if any(copy.log.index(copy.log.last, INDEXED_BYTES) for _ in range(2)):  # else an empty page shows the progress
+        if copy.log.index_slice():
             cursor, found = yield from self._small_page(scan)
+        else:
+            scan.slices += 1
+            if scan.slices % SLICES_PER_PAGE:  # otherwise an empty page shows the progress
+                return
         keys = [] if fetch.which == Keys.EXPIRING else list(found)
         ahead_ms = env.clock_skews_us().get(scan.member, 0) // 1000 if copy.datastore.counts_by_node_clock else 0
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms() - ahead_ms)

@@ -14,7 +14,7 @@ cdef class EntryLog:
     cdef public list terms
     cdef public dict epoch_ids
     cdef public int64_t last
-    cdef int64_t _first_with_room, _appended_bytes
+    cdef int64_t _first_with_room, _appended_bytes, _unsliced_bytes
 
     cpdef term_at(self, seq)
     cpdef check_room(self)

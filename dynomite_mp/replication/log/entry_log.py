@@ -45,6 +45,8 @@ log = logging.getLogger("dynomite_mp.io")
 TERMS_KEPT: Final = 64
 READ_BYTES: Final = 256 << 10
 COMPACTED_BYTES: Final = 64 << 10  # between two requests
+INDEXED_BYTES: Final = 32 << 10  # of one read by `index_slice`
+INDEXED_READS_MOST: Final = 4
 UNLIMITED: Final = 1 << 62
 KEYS_OF: Final = itemgetter(KEYS)
 
@@ -99,7 +101,7 @@ class EntryLog:
         self._records = disk.records("entries")
         self.changes = ChangeTable(disk.changes(), datastore)
         self.last = self._records.last  # an attribute, because it is read dozens of times for each entry
-        self._first_with_room = self._appended_bytes = 0
+        self._first_with_room = self._appended_bytes = self._unsliced_bytes = 0
         self._table_bytes = UNLIMITED
         self.detached: EntryLog | None = None  # reads the entries that are still in the files
         self.is_pinned = False  # its entries are being saved, so a full disk removes none
@@ -204,7 +206,9 @@ class EntryLog:
             self._save(terms)
         self._records.append(packed)
         self.terms, self.last = terms, self._records.last
-        self._appended_bytes = self._appended_bytes + sum(map(len, packed)) if self._first_with_room else 0
+        size_bytes = sum(map(len, packed))
+        self._appended_bytes = self._appended_bytes + size_bytes if self._first_with_room else 0
+        self._unsliced_bytes += size_bytes
 
     def read(self, seq: int, size_bytes: int = READ_BYTES) -> list[bytes]:
         """Return packed entries from `seq` on; none if the log no longer has that one. A damaged entry moves
@@ -340,6 +344,12 @@ class EntryLog:
             if span == changes.span:  # else the table was found damaged, and has lost the earlier entries
                 changes.add(page[-1].seq, rows)
         return changes.span.through >= until
+
+    def index_slice(self) -> bool:
+        """Index the whole log, like `index`, in slices that fit between two turns of the clients. A slice grows with
+        the bytes that were appended since the last one, so that the index gains on the log."""
+        reads, self._unsliced_bytes = 1 + 2 * self._unsliced_bytes // INDEXED_BYTES, 0
+        return any(self.index(self.last, INDEXED_BYTES) for _ in range(min(reads, INDEXED_READS_MOST)))
 
     def index_recent(self, most_bytes: int) -> bool:
         """Index the whole log, like `index`. If more than `most_bytes` are left to read, the older entries are

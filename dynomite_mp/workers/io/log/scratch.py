@@ -1,13 +1,14 @@
 """The scratch file of a leader's merge history: an SQLite table of the writes of a long outage, by key.
 
-It is only an index of the log. So it has no journal and no name, and its space is free as soon as it is closed.
+It is only an index of the log. So it has no journal and no name, and its space is freed when it is closed.
 Nothing is committed, so SQLite writes a page only when its cache is full.
 """
 
 import errno
 import sqlite3
+import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -46,11 +47,16 @@ class ScratchFile:
             self._connection = sqlite3.connect(path or ":memory:")
             self._connection.executescript(SCHEMA)
         if path is not None:
+            self._file = path.open("rb", buffering=0)
             path.unlink()
 
     def __del__(self) -> None:
+        """The last descriptor frees the file's space. A thread closes that one, so that no client waits for it."""
         if hasattr(self, "_connection"):
             self._connection.close()
+        if hasattr(self, "_file"):
+            with suppress(RuntimeError):  # without a thread, the descriptor is closed with this object
+                threading.Thread(target=self._file.close, name="free scratch", daemon=True).start()
 
     def add(self, notes: Sequence[Note]) -> None:
         numbered = list(enumerate(notes, self._count))

@@ -7,7 +7,9 @@ import pytest
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECTED
 from dynomite_mp.replication.datacenters.arrivals import Arrivals
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
+from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.window import Window
+from dynomite_mp.replication.log.entry_log import INDEXED_BYTES, READ_BYTES
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.scratch import ScratchFile
 from tests.kit.operations import Transaction
@@ -159,3 +161,39 @@ def test_a_long_run_of_increments_is_repeated_as_their_sum(monkeypatch):
     settled(world)
     assert 2 * len(COUNTERS) <= sum(repeated) < 4 * len(COUNTERS)
     assert {stored(machine, key) for machine in (one, other) for key in COUNTERS} == {b"21"}
+
+
+@pytest.mark.parametrize("load_bytes", [0, 10, 100_000])
+def test_the_index_is_built_in_slices_that_gain_on_the_clients(load_bytes):
+    _, one, other = datacenters(2)
+    isolate(other)
+    log = leader(one)._copy.log
+    write(one, *[f"SET k {'x' * 10_000}"] * 100)
+    log.index_slice()
+    for _ in range(60):
+        write(one, *[f"SET k {'x' * load_bytes}"] * bool(load_bytes))
+        before = log.changes.span.through
+        if log.index_slice():
+            return
+        assert load_bytes > INDEXED_BYTES or log.changes.span.through - before <= 2 * INDEXED_BYTES // 10_000
+    pytest.fail("the index has not reached the end of the log")
+
+
+def test_a_burst_of_replies_ships_one_page_of_a_backlog(monkeypatch):
+    world, one, other = datacenters(2)
+    heal, exchange, ship, pages = isolate(other), leader(one).exchange, Shipper.ship, []
+    write(one, *[f"SET k {'x' * (READ_BYTES // 4)}"] * 40)
+    heal()
+    assert world.run(3, lambda: exchange.has_unsent, every_us=0)
+
+    def slow(shipper, *given):
+        pages.append(shipper)
+        world.now_us += 1
+        ship(shipper, *given)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Shipper, "ship", slow)
+        for _ in range(20):
+            exchange.ship()
+    assert len(pages) == 1
+    settled(world)
