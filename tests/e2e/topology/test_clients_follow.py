@@ -91,13 +91,16 @@ def test_a_removed_node_redirects_cluster_clients_and_closes_those_that_wait(nod
 
 def test_a_removed_node_confirms_no_change_and_closes_a_client_that_wants_no_replies(nodes):
     first, second = started(nodes, {"dc1": {"r1": 2}})
-    with second.connect(30) as silent:
+    with second.connect(30) as silent, second.connect(30) as queued:
         silent.send("client", "reply", "off")
+        assert [queued.call("multi"), queued.call("publish", "channel", "text")] == [b"OK", b"QUEUED"]
         change(first, remove=[second])
+        assert "EXECABORT" in str(queued.call("exec"))
         silent.send("set", "k", "v")
         assert silent.at_eof()
     changes = [("function", "load", LIBRARY), ("function", "flush"), ("script", "load", "return 1"), ("swapdb", 1, 2)]
-    for words in (*changes, ("acl", "setuser", "app", "on"), ("acl", "deluser", "app")):
+    waits = [("monitor",), ("client", "tracking", "on", "bcast")]
+    for words in (*changes, *waits, ("acl", "setuser", "app", "on"), ("acl", "deluser", "app")):
         assert "not a member" in str(second.call(*words)), words
 
 

@@ -21,6 +21,7 @@ WITH_CHANNEL: Final = frozenset({"publish", "spublish", "ssubscribe"})
 REFUSED: Final = WITH_CHANNEL.union(
     ("subscribe", "psubscribe", "flushdb", "flushall", "swapdb", "dbsize", "keys", "scan", "randomkey"),
     ("function|load", "function|delete", "function|flush", "function|restore", "script|load", "script|flush"),
+    ("monitor", "client|tracking"),
 )
 OF_USERS: Final = frozenset({"acl|setuser", "acl|deluser", "acl|load"})
 OF_DATASTORE: Final = ("script|", "function|", "config|set", "config|resetstat", "monitor")
@@ -52,6 +53,8 @@ class Outside:
         """Call it when the node has been removed. A blocked client still gets an element that is on its way."""
         command_path = self._context.command_path
         for session in command_path.open_sessions():
+            if session.queued and any(row.name in REFUSED for row, _ in session.queued.commands):
+                session.note_refusal()
             is_waiting = session.subscriptions or session.is_monitor or session.tracking
             is_blocked = self._blocked.dismiss(session)
             if session.conn is not None and not session.is_at_sentinel and (is_waiting or is_blocked):
