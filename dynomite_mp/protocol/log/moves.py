@@ -190,6 +190,8 @@ class Unmerged(NamedTuple):
     entries: Sequence[UnmergedEntry]
     are_older: bool = False
     """They are whole values from before the shard started empty."""
+    are_values: bool = False
+    """They are whole values that may be missing writes from before the shard's log."""
 
 
 class Merged(NamedTuple):

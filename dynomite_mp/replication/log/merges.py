@@ -177,7 +177,7 @@ class Merges:
         else:
             operations, present, *optional = payload
             operations = self._copy.datastore.marked_for_merge(operations)
-            lifetimes = {key: Lifetime(*one) for own in optional for key, one in own.items()}
+            lifetimes = {key: Lifetime(*one) for own in optional[:1] for key, one in own.items()}
             written = [key for one in operations for write in one[WRITES] for key in write[KEYS]]
             yield from merge.look_up(written)
             yield from merge.check_deadlines(written, lifetimes, batch.started_us // 1000)
@@ -192,7 +192,7 @@ class Merges:
             if self._keeps_losers:
                 # A renewal that is set aside cannot bring back a value that has expired here.
                 wanted += [one[KEYS][0] for one in unordered if one[KIND] == EXPECT or one[KEYS][0] in lifetimes]
-                wanted += yield from self._meet_whole_values(state, new)
+                wanted += yield from self._meet_whole_values(state, new, {key for own in optional[1:] for key in own})
                 state.merges_value |= {key: False for key in wanted if key not in state.merges_value}
             for operation in new:
                 if operation is operations[0] and self.flush_in(request):
@@ -222,15 +222,17 @@ class Merges:
     def _keeps_losers(self) -> bool:
         return not (self._copy.datastore.flush_rules or self._env.limits.is_cache or self._copy.datastore.evicts)
 
-    def _meet_whole_values(self, source: Source, operations: Sequence[Operation]) -> Job[list[bytes]]:
+    def _meet_whole_values(self, source: Source, operations: Sequence[Operation], old: set[bytes]) -> Job[list[bytes]]:
         """Set aside the values that the sender's dumps replace. Return the keys whose writes lose to a whole value in
-        the log."""
+        the log. `old` are the keys whose values build on a copy from before the log."""
         datastore, merge, losers, replaced = self._copy.datastore, source.merge, list[bytes](), set[bytes]()
         for _, _, timestamp, _, writes, _ in operations:
             for write in (part for whole in writes if whole[KEYS] for part in datastore.by_key(whole)):
                 key = write[KEYS][0]
                 if write[KIND] in (OVERWRITE, CREATE, MODIFY, RELOAD) and merge.loses_to_value(write, timestamp):
                     losers.append(key)
+                elif key in old and key not in source.saved:
+                    replaced.update(() if merge.has_overwritten(write, timestamp) else [key])
                 elif write[KIND] == OVERWRITE and datastore.is_dump(write) and key not in source.saved:
                     replaced.update([key] if merge.has_written(key) else ())
         yield from set_aside_values(self._env, self._copy, sorted(replaced), are_conflicts=True)

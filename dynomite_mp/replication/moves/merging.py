@@ -180,7 +180,8 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) 
     if not page.are_older:
         is_known = 0 < first_named_clock(copy.log, known_after) <= min(one[TIMESTAMP] for one in operations)
         since = max(known_after, 1) if is_known else 1
-        return Request(number, MERGE, level, 0, (page.source, operations, present), since, 0)
+        whole = [write[KEYS][0] for one in operations for write in one[WRITES]] if page.are_values else []
+        return Request(number, MERGE, level, 0, (page.source, operations, present, {}, whole), since, 0)
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, level, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]

@@ -15,7 +15,11 @@ Invariants:
   that was copied from another restored datacenter, although it has the time of that copy;
 - a value is set aside if the merge may miss one of its writes: if another restored datacenter has written the key
   (written_keys.py), or if the shard keeps its keys, which may lose to another datacenter's;
-- a renewed key that has expired at the leader follows as a whole value;
+- the leader's history begins at the switch, so it does not show the writes between the copy and the switch. The leader
+  therefore sets aside every value that a whole value replaces;
+- no deadline that was replaced in time deletes a key. A renewal brings no key back, because a client may have deleted
+  that key before the switch. So a renewed value is set aside if a former deadline has passed;
+- the value of a key is set aside if a write behind the copy has a time from before the switch, as with a slow clock;
 - if neither the log nor the table of changed keys reaches back to the switch, all values are set aside;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
@@ -45,6 +49,7 @@ from dynomite_mp.protocol.log.entries import (
     RELOAD,
     RESERVED,
     SOURCE,
+    START,
     TIMESTAMP,
     WRITES,
     Operation,
@@ -56,13 +61,14 @@ from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.protocol.log.moves import Holding, Report, Unmerged, UnmergedEntry
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
-from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, EntryLog
+from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, UNLIMITED, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Disk, Records
+from dynomite_mp.replication.log.renewals import MARGIN_MS, SentLifetimes
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.log.stored_state import record_in
+from dynomite_mp.replication.log.stored_state import ballot_in, record_in
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import Sender, first_clock, first_named_clock, leaders_of, reading_time_ms
@@ -91,7 +97,7 @@ class Content(IntEnum):
     RESULTS = 2
     """Values whose writes travel."""
     RENEWED = 3
-    """The same, but each travels too if the leader cannot merge its writes."""
+    """The same for renewed keys. `present` has the earliest deadline that was replaced."""
 
 
 class Saved(NamedTuple):
@@ -148,6 +154,12 @@ def _has_clocks(disk: Disk) -> bool:
     return all(one.is_sent or one.seen for one in map(entry_of, entries.read(entries.last, 0)))
 
 
+def _last_copied(disk: Disk, entries: EntryLog) -> int:
+    """Return the log's last entry when its files were found to be copies, or UNLIMITED if they never were."""
+    term, seq = ballot.copied if (ballot := ballot_in(disk.load("ballot"))) else START
+    return entries.common([(term, seq)], seq, {}) if seq else UNLIMITED
+
+
 def _records_in(records: Records) -> Iterator[list[bytes]]:
     number = records.first
     while number <= records.last:
@@ -193,9 +205,10 @@ class OldWrites:
         yield from self._save({key: at for key, at in written.whole.items() if self._survives(key, at)}, Content.VALUES)
         if self._merges and not self._store.flush_rules:
             others = {key: at for key, at in written.own.items() if key not in written.whole}
-            yield from self._save({key: others.pop(key) for key in written.renewed & others.keys()}, Content.RENEWED)
+            renewed = {key: others.pop(key) for key in written.renewed.keys() & others.keys()}
+            yield from self._save(renewed, Content.RENEWED)
             yield from self._save(others, Content.RESULTS)
-            yield from self._set_aside_values(list(written.received))
+            yield from self._set_aside_values(sorted(written.undated.union(written.received)))
         for name in self._former:
             for page in _records_in(self._host.disk(name).records("outbox")):
                 for origin, requests in map(unpack, page):
@@ -218,7 +231,9 @@ class OldWrites:
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
             writes = yield from self._values_of(keys[at : at + PAGE_KEYS_FIRST])
             operations = [(origin, at + 1, times[one[KEYS][0]] + 1, None, [one], AT_QUORUM) for one in writes]
-            self._file.append([pack((origin, at + 1, operations, {}, int(content)))])
+            renewed = self._keys.renewed if content is Content.RENEWED else {}
+            deadlines = {key: renewed[key] for key in keys[at : at + PAGE_KEYS_FIRST] if key in renewed}
+            self._file.append([pack((origin, at + 1, operations, deadlines, int(content)))])
 
     def _set_aside_values(self, keys: Sequence[bytes]) -> Job[None]:
         for at in range(0, len(keys), PAGE_KEYS_FIRST):
@@ -259,20 +274,26 @@ class OldWrites:
         _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
         if last_elected < entries.last:
             self._outbox_after_us = 0
-        if not (self._merges and (entries.first <= 1 or 0 < first_clock(entries) <= switched_us)):
-            yield from self._collect_table(entries, last_elected)
+        copied = _last_copied(self._host.disk(name), entries)
+        has_all = entries.first <= 1 or (0 < first_clock(entries) <= switched_us and entries.first <= copied + 1)
+        if not (self._merges and has_all):
+            yield from self._collect_table(entries, last_elected, copied)
+        lifetimes = SentLifetimes(self._store)
+        if self._merges and not self._store.flush_rules:
+            yield from self._keys.read_ahead(entries, copied, lifetimes)
+            yield from lifetimes.look_up() if self._has_position else ()
         for page in entries.pages(0):
             for entry in (one for one in page if one.clock > switched_us or not self._merges):
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
                 origin = _origin_of(self._datacenter, name, min(entry.term, 0))
                 after_us = 0 if entry.seq > last_elected else switched_us
-                self._add(origin, entry.clock, entry.operations, entry.present, after_us)
+                self._add(origin, entry.clock, *self._keys.with_last_deadlines(entry, lifetimes), after_us)
             yield from self._store.pause()
         self._has_gap |= last_elected < entries.acknowledged_after
         if self._merges and entries.acknowledged_after:
             self._has_gap |= first_named_clock(entries, entries.acknowledged_after) > switched_us
 
-    def _collect_table(self, entries: EntryLog, last_elected: int) -> Job[None]:
+    def _collect_table(self, entries: EntryLog, last_elected: int, copied: int) -> Job[None]:
         """Note the keys of the entries that the log had no room for."""
         start: bytes | None = b""
         while start is not None:
@@ -284,7 +305,7 @@ class OldWrites:
                 elif key.startswith(RESERVED):
                     continue
                 elif self._merges:
-                    self._keys.note_row(key, row)
+                    self._keys.note_row(key, row, copied)
                     self._has_merged |= row.timestamp > self._map.switched_us
                 elif row.timestamp > self._map.switched_us or last_elected < row.seq <= entries.last:
                     self._keys.note_whole(key, row.timestamp)
@@ -330,7 +351,7 @@ class OldWrites:
             parts = [one for one in parts if self._survives(one[KEYS][0], timestamp)]
             for part in parts:
                 kind, key = part[KIND], part[KEYS][0]
-                written.note_own(part, timestamp, present.get(key, 0))
+                written.note_own(part, timestamp)
                 if kind == RELOAD or key in written.whole or not (self._merges or kind == EXPECT):
                     written.note_whole(key, timestamp)
             parts = [one for one in parts if self._merges and one[KEYS][0] not in written.whole]
@@ -404,10 +425,17 @@ class OldWrites:
             if content == Content.RENEWED:
                 if entries:  # the reply to those may name its keys
                     break
-                operations = [one for one in operations if one[WRITES][0][KEYS][0] in self.sender.unmerged]
+                self._set_aside_renewed([write for one in operations for write in _owned(one, owns)[WRITES]], present)
             own = [part for one in operations if (part := _owned(one, owns))[WRITES]]
-            entries += [(origin, number, own, present)] if own and content != Content.RESULTS else []
+            entries += [(origin, number, own, present)] if own and content <= Content.VALUES else []
             self._next += 1
         if entries:
             source = _origin_of(self._datacenter, self._map.switched_us, *[Content.VALUES.name] * are_values)
-            self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries))
+            self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries, are_values=are_values))
+
+    def _set_aside_renewed(self, values: Sequence[Write], deadlines: Mapping[bytes, int]) -> None:
+        """Keep the values whose keys may have expired at the leader. It has merged their writes by now."""
+        until_ms = self._host.wall_us() // 1000 + MARGIN_MS
+        keys = {key for key, deadline in deadlines.items() if deadline <= until_ms or key in self.sender.unmerged}
+        if writes := existing(self._store, [one for one in values if one[KEYS][0] in keys]):
+            self._set_aside(writes, are_conflicts=True)

@@ -7,25 +7,34 @@ Several restored datacenters may have exchanged writes there. Each sends only it
     a write here has followed another datacenter's, and the          the same
       order of the two matters
     another datacenter has written the key in any way                its value is also set aside
+    a write behind the copy has a time from before the switch        its value is set aside, because the new logs may
+                                                                       or may not have that write
 """
 
 from collections.abc import Sequence
 
-from dynomite_mp.datastore.interface import EXPIRY, Datastore
+from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     EXPECT,
     FROM_REMOTE,
+    FROM_REMOTE_VALUE,
     KEYS,
     KIND,
-    MODIFY,
+    NO_DEADLINE,
     OVERWRITE,
+    SOURCE,
+    TIMESTAMP,
+    WRITES,
+    Entry,
     Operation,
     Write,
     unpack,
 )
 from dynomite_mp.replication.datacenters.marks import OWN, VALUE_KEY, VALUE_MARKS, Mark, Marks, writes_of_values
+from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
+from dynomite_mp.replication.log.renewals import SentLifetimes
 
 
 class WrittenKeys:
@@ -36,22 +45,48 @@ class WrittenKeys:
         """The keys that travel as values, each with the time of its last write."""
         self.own: dict[bytes, int] = {}
         """The same for all keys that the entries have written here."""
-        self.renewed: set[bytes] = set()
-        """Those of them whose deadlines were replaced."""
+        self.renewed: dict[bytes, int] = {}
+        """Those of them whose deadlines were replaced, each with the earliest such deadline."""
+        self.undated: set[bytes] = set()
+        """The keys of the writes behind the copy that have a time from before the switch."""
         self.received: dict[bytes, str] = {}
         """The keys of other datacenters' writes, each with the name from Datastore.accumulates if all have the same."""
 
     def note_whole(self, key: bytes, timestamp: int) -> None:
         self.whole[key] = max(timestamp, self.whole.get(key, 0))
 
-    def note_own(self, write: Write, timestamp: int, deadline_ms: int) -> None:
-        """`deadline_ms` is the key's deadline before the write's entry."""
+    def read_ahead(self, entries: EntryLog, copied: int, lifetimes: SentLifetimes) -> Job[None]:
+        """Find the keys' lifetimes, and the undated keys. `copied` is the last entry of the restored copy."""
+        for page in entries.pages(0):
+            for entry in (one for one in page if one.clock > self._switched_us or one.seq > copied):
+                commands = [one for one in entry.operations if one[SOURCE] != FROM_REMOTE_VALUE]
+                lifetimes.note(entry, [one for one in commands if one[TIMESTAMP] > self._switched_us], ())
+                own = (one for one in commands if one[SOURCE] != FROM_REMOTE)
+                early = (one for one in own if entry.seq > copied and 0 < one[TIMESTAMP] <= self._switched_us)
+                changes = (write for one in early for write in one[WRITES] if write[KIND] < CHECKPOINT)
+                self.undated.update(key for write in changes if write[KIND] != EXPECT for key in write[KEYS])
+            yield from self._store.pause()
+
+    def with_last_deadlines(self, entry: Entry, lifetimes: SentLifetimes) -> tuple[list[Operation], dict[bytes, int]]:
+        """Return an entry's operations and Entry.present, with the last deadline of each value that was renewed."""
+        found = lifetimes.of(entry.keys, entry.seq).items()
+        last, present = {key: one.last_ms for key, one in found if one.changed_us}, dict(entry.present)
+        for key in last.keys() & present.keys():
+            if present[key] > 0 and present[key] != last[key]:
+                self.renewed[key] = min(present[key], self.renewed.get(key, present[key]))
+                present[key] = last[key] or NO_DEADLINE
+
+        def dated(write: Write) -> Write:
+            is_renewed = len(write[KEYS]) == 1 and write[KEYS][0] in last
+            return self._store.with_deadline(write, last[write[KEYS][0]]) if is_renewed else write
+
+        return [(*one[:4], list(map(dated, one[WRITES])), one[SOURCE]) for one in entry.operations], present
+
+    def note_own(self, write: Write, timestamp: int) -> None:
         if write[KIND] == EXPECT:
             return
         key = write[KEYS][0]
         self.own[key] = max(timestamp, self.own.get(key, 0))
-        if deadline_ms > 0 and write[KIND] == MODIFY and self._store.conflicts().kind(write) == EXPIRY:
-            self.renewed.add(key)
         if key in self.received and self.received[key] != (self._store.accumulates(write) or None):
             self.note_whole(key, timestamp)
 
@@ -73,11 +108,13 @@ class WrittenKeys:
             if write[KIND] == OVERWRITE or key in self.whole:
                 self.note_whole(key, timestamp)
 
-    def note_row(self, key: bytes, row: Change) -> None:
+    def note_row(self, key: bytes, row: Change, copied: int) -> None:
         """Note a row of a table with marks. Its timestamp may be that of a merge."""
         marks = Marks.unpacked(row.marks)
         if (timestamp := min(row.timestamp, marks.writes.pop(OWN, Mark(0)).clock)) > self._switched_us:
             self.note_whole(key, timestamp)
+        elif timestamp and row.seq > copied:
+            self.undated.add(key)
         if self._has_later_write(marks):
             self.received[key] = ""
 

@@ -78,7 +78,7 @@ def test_the_writes_that_an_old_log_has_dropped_are_merged_or_set_aside(has_over
     assert [key for key in missing if key not in saved] == []
 
 
-def changed(*remote):
+def changed(*remote, later=()):
     """Return a world that has grown, and the copies of its other datacenters from before that."""
     world = MovingWorld(1, 1, remote=remote, delay_ms=10)
     world.start()
@@ -86,6 +86,7 @@ def changed(*remote):
     write(first, "SET gone v", "SET session v EX 25", "RPUSH cart a", "EXPIRE cart 25", "SET deleted v EX 25")
     settle(world)
     copies = {one: copy_of(one)[one] for one in others}
+    write(first, *later)
     world.change(add=[("dc1", "r0")])
     write(first, "INCRBY count 10")
     settle(world)
@@ -119,7 +120,7 @@ def test_writes_in_two_restored_datacenters_keep_their_order(order):
     assert all(rack[b"brief"][1] for rack in world.contents(None).values())
 
 
-def test_a_key_that_a_restored_datacenter_has_renewed_returns_whole():
+def test_a_renewed_value_is_set_aside_if_its_key_is_missing_at_the_receiver():
     world, copies = changed((1, 1))
     heal, (second,) = restore(world, copies), copies
     write(second, "EXPIRE session 900", "RPUSH cart b", "PERSIST cart", "SET own v EX 2", "EXPIRE own 900")
@@ -127,7 +128,56 @@ def test_a_key_that_a_restored_datacenter_has_renewed_returns_whole():
     write(world.members[0], "DEL deleted")
     world.run(25)
     heal()
-    assert settle(world) == {b"gone": b"v", b"count": b"10", b"session": b"v", b"cart": [b"a", b"b"], b"own": b"v"}
+    assert settle(world) == {b"gone": b"v", b"count": b"10", b"cart": [b"b"], b"own": b"v"}
+    assert world.saved >= {b"session", b"cart"}
+
+
+@pytest.mark.parametrize("renewals", [[900], [3, 900]], ids=["once", "twice"])
+def test_a_renewal_undoes_no_write_between_the_copy_and_the_switch(renewals):
+    later = "SET session new EX 900", "RPUSH cart b", "EXPIRE cart 900", "DEL deleted", "SET gone new"
+    world, copies = changed((1, 1), later=later)
+    heal, (second,) = restore(world, copies), copies
+    for seconds in renewals:
+        write(second, *(f"EXPIRE {key} {seconds}" for key in ("session", "cart", "deleted", "gone")), "RPUSH cart c")
+    world.run(25)
+    heal()
+    cart = [b"a", b"b", *[b"c"] * len(renewals)]
+    assert settle(world) == {b"gone": b"new", b"count": b"10", b"session": b"new", b"cart": cart}
+    assert all(rack[key][1] for rack in world.contents(None).values() for key in (b"session", b"cart", b"gone"))
+
+
+def test_a_value_from_between_the_copy_and_the_switch_is_set_aside_before_a_whole_value_replaces_it():
+    world, copies = changed((1, 1), later=["SET gone newer"])
+    heal, (second,) = restore(world, copies), copies
+    write(second, "APPEND gone x")
+    world.run(0.5)
+    (log,) = (one.copy.log for one in second.node.replicas.values())
+    log.trim(0, 0, 1)
+    log.compact(False)
+    heal()
+    assert settle(world)[b"gone"] == b"vx"
+    assert any(b"newer" in one for one in set_aside_in(world))
+
+
+@pytest.mark.parametrize("has_overflowed", [False, True])
+def test_a_write_with_a_time_from_before_the_switch_is_set_aside(has_overflowed):
+    world, copies = changed((1, 1))
+    (second,) = stop(world, "dc2")
+    second.clock_offset_us, heal = -60_000_000, apart(world, copies)
+    start(copies, copies, with_position=True)
+    world.run(6)
+    write(second, "SET fresh v", "INCR visits", "DEL gone")
+    world.run(0.5)
+    for log in (one.copy.log for one in second.node.replicas.values() if has_overflowed):
+        log.trim(0, 0, 1)
+        log.compact(False)
+    second.clock_offset_us = 0
+    world.run(3)
+    write(second, "SET later v")
+    heal()
+    assert settle(world)[b"later"] == b"v"
+    assert world.saved >= {b"fresh", b"visits", b"gone"}
+    assert has_overflowed or world.saved == {b"fresh", b"visits", b"gone"}
 
 
 def test_a_node_from_before_the_first_change_joins_although_its_address_was_added_again():
