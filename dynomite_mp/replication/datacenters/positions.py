@@ -230,7 +230,7 @@ class Positions:
         if slot(Slot.COPIED) in origins:
             paged = ((one, last, seen.get(slot(Slot.COPIED, one))) for one, last in remote_origins(origins).items())
             seen = joined(seen, {one: min(last, most) for one, last, most in paged if most})
-        return self._with_own(seen, self._copy.log.number_of(seq))
+        return self._with_own(seen, self._copy.log.highest_number_of(seq))
 
     def copied_at(self, seq: int) -> Seen:
         """Return the writes that copied values may have had behind that entry, and that the positions are still
@@ -260,7 +260,7 @@ class Positions:
 
     def _written(self, following: Seen, seq: int) -> int:
         """Return the number of the last entry with writes up to `seq`. `following` is Entry.seen of the next entry."""
-        number = self._copy.log.number_of(seq)
+        number = self._copy.log.highest_number_of(seq)
         return min(number, following.get(WRITTEN, number))
 
     def last_sent_to(self, seen: Seen) -> int:
@@ -346,7 +346,7 @@ class Positions:
         if self.start and (own := marks.writes.get(OWN)):
             origins, log = self._copy.origins, self._copy.log
             ends = ((one, origins.get(slot(Slot.END, one), 0)) for one in remote_origins(origins))
-            former = {one: log.number_of(end) for one, end in ends if 0 < end < own.number & SEQ_MASK}
+            former = {one: log.highest_number_of(end) for one, end in ends if 0 < end < own.number & SEQ_MASK}
             marks.add_unknown({one: min(last, origins[one]) for one, last in former.items()})
         return marks.resolved(lambda number: self.origin_at(number & SEQ_MASK))
 

@@ -175,6 +175,13 @@ class EntryLog:
         """Return the entry's number for other datacenters. It rises even if a sequence number is used again."""
         return self.position_at(seq)[EPOCH] << SEQ_BITS | seq
 
+    def highest_number_of(self, seq: int) -> int:
+        """Return at least the number of an entry that the log may have dropped. If the file of the terms was lost, the
+        epochs before the first entry are unknown. A lower number would claim that a datacenter has their writes."""
+        if not (self.terms and 0 < seq < self.terms[0][FIRST_SEQ]):
+            return self.number_of(seq)
+        return next((term for term, _ in self.terms if role_of(term) is Role.LEADER), 0) << SEQ_BITS | seq
+
     def common(self, terms: Sequence[tuple[int, int]], last: int, epoch_ids: Mapping[int, int]) -> int:
         """Return the last entry that this log shares with another."""
         theirs, ours = _ends(terms, last), _ends(self.terms, self.last)

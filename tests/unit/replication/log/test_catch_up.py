@@ -415,3 +415,22 @@ def test_two_entries_do_not_wait_for_each_other_because_of_one_that_is_never_sen
         request = merged[origin] + step, REMOTE, 0, merged[origin], ([], {}, (), seen, None, {}), 0, 0
         exchange.hold(Asked("", origin, Request(*request)))
     assert [asked.origin for asked in exchange.release()] == [second]
+
+
+@pytest.mark.parametrize("has_table", [False, True])
+def test_a_log_that_has_lost_its_terms_still_knows_that_it_has_dropped_writes(has_table):
+    world, one, other = datacenters(limits=SHORT_LOG)
+    settled(world)
+    heal = isolate(other)
+    write(one, "SET dropped v")
+    overflow(one)
+    if not has_table:
+        leader(one)._copy.log.changes.reset(0)
+    restart = FAULTS["kill"](world, one)
+    for disk in one.disks.values():
+        del disk.files["terms"]
+    restart()
+    world.run(3)
+    heal()
+    settled(world)
+    assert stored(other, "dropped") == b"v"

@@ -25,6 +25,7 @@ SEEDS = {
     "a position has a flipped bit when the operator chooses": 2747,
     "a write from before a node knew the map meets a later deletion that the table has lost": 3255,
     "all datacenters have lost their positions, and two have only a part of their keys": 3330,
+    "a trimmed log has lost its terms": 1000,
 }
 
 
