@@ -4,7 +4,7 @@ A frame is a msgpack array of an Envelope, the index of one message in MESSAGES,
 tolerates loss, duplication and reordering. A later release may append fields with defaults, and append messages.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
@@ -176,8 +176,8 @@ class PartReceipt(NamedTuple):
     receipt: Sequence[Any]
 
 
-UnmergedEntry = tuple[int, int, Sequence[Operation], dict[bytes, int]]
-"""Origin, number, operations, and Entry.present."""
+UnmergedEntry = tuple[int, int, Sequence[Operation], dict[bytes, int], Mapping[bytes, Sequence[int]]]
+"""Origin, number, operations, Entry.present, and the keys' lifetimes; see renewals.py."""
 
 
 class Unmerged(NamedTuple):

@@ -162,6 +162,6 @@ class LastCopies:
             self._page_keys = next_page_keys(len(keys), writes, PAGE_KEYS, PAGE_BYTES)
             origin, self._pages = self._origin, self._pages + 1
             operation = origin, self._pages, EARLIEST_US, None, writes, AT_QUORUM
-            entry: UnmergedEntry = origin, self._pages, [operation], {}
+            entry: UnmergedEntry = origin, self._pages, [operation], {}, {}
             self.sender.take(Unmerged(self._host.nonce(), self.shard.name, origin, [entry], are_older=True))
             del self._listed[: len(keys)]

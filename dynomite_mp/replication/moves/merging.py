@@ -156,7 +156,7 @@ class Merger:
         """Set aside the writes that could not be merged. If that fails, the sender repeats the page. Their keys stay in
         `waiting`, because the reply to a repeated request may not name them."""
         page, copy, node = waiting.page, waiting.copy, self._host.log
-        writes = (write for _, _, operations, _ in page.entries for one in operations for write in one[WRITES])
+        writes = (write for _, _, operations, *_ in page.entries for one in operations for write in one[WRITES])
         dropped = [write for write in writes if write[COMMAND] and not waiting.dropped.isdisjoint(write[KEYS])]
         try:
             if dropped and node is not None:
@@ -175,13 +175,13 @@ def _request(copy: LocalCopy, page: Unmerged, entry: UnmergedEntry, level: int) 
 
     Other writes meet only the history that the shard still has, if that reaches back to their time. Otherwise they meet
     the whole log, so that the missing part does not count as "not written"."""
-    _, number, operations, present = entry
+    _, number, operations, present, lifetimes = entry
     known_after, empty_at = copy.log.known_after, copy.ballot.empty_at
     if not page.are_older:
         is_known = 0 < first_named_clock(copy.log, known_after) <= min(one[TIMESTAMP] for one in operations)
         since = max(known_after, 1) if is_known else 1
         whole = [write[KEYS][0] for one in operations for write in one[WRITES]] if page.are_values else []
-        return Request(number, MERGE, level, 0, (page.source, operations, present, {}, whole), since, 0)
+        return Request(number, MERGE, level, 0, (page.source, operations, present, lifetimes, whole), since, 0)
     if 0 < empty_at >= known_after:
         return Request(number, MERGE, level, 0, (page.source, operations, present), empty_at, 0)
     writes = [write for operation in operations for write in operation[WRITES]]

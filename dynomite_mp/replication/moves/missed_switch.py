@@ -64,7 +64,7 @@ from dynomite_mp.replication.datacenters.origins import RemoteShard, Slot, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, READ_BYTES, UNLIMITED, EntryLog
 from dynomite_mp.replication.log.overwrites import BLIND_REPLY
 from dynomite_mp.replication.log.ports import Disk, Records
-from dynomite_mp.replication.log.renewals import MARGIN_MS, SentLifetimes
+from dynomite_mp.replication.log.renewals import MARGIN_MS, Lifetime, SentLifetimes
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.saved_values import existing
 from dynomite_mp.replication.log.shards import Shard
@@ -101,13 +101,14 @@ class Content(IntEnum):
 
 
 class Saved(NamedTuple):
-    """A record of the file. The first fields are those of an UnmergedEntry."""
+    """A record of the file. Apart from `content`, it is an UnmergedEntry."""
 
     origin: int
     number: int
     operations: Sequence[Operation]
     present: dict[bytes, int]
     content: int = Content.WRITES
+    lifetimes: Mapping[bytes, Lifetime] = {}
 
 
 def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
@@ -184,6 +185,7 @@ class OldWrites:
         self._keys = WrittenKeys(self._store, cluster_map.switched_us)
         self._has_position = self._has_gap = self._has_merged = False
         self._outbox_after_us = cluster_map.switched_us
+        self._copied: dict[str, int] = {}  # by former shard: see `_last_copied`
         self._flushed_us = 0  # the time of the last flush in the file
         self._shards: list[Part] | None = None  # those that have yet to get the file
         self._doubtful: Ranges = EVERYTHING  # the tokens whose writes are set aside
@@ -210,15 +212,26 @@ class OldWrites:
             yield from self._save(others, Content.RESULTS)
             yield from self._set_aside_values(sorted(written.undated.union(written.received)))
         for name in self._former:
-            for page in _records_in(self._host.disk(name).records("outbox")):
-                for origin, requests in map(unpack, page):
-                    for number, _, _, _, writes, _, timestamp in requests:
-                        blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
-                        if self._merges:
-                            self._add(_origin_of(origin), number, [blind], {}, self._map.switched_us)
-                        else:
-                            self._add_unexecuted(blind)
-                yield from self._store.pause()
+            yield from self._collect_outbox(name)
+
+    def _collect_outbox(self, name: str) -> Job[None]:
+        """A node also has outboxes for the shards of which it has no log."""
+        switched_us, disk = self._map.switched_us, self._host.disk(name)
+        copied = self._copied.get(name, 0 if self._copied else UNLIMITED)
+        for page in _records_in(disk.records("outbox")):
+            undated: list[Write] = []
+            for origin, requests in map(unpack, page):
+                for number, _, _, _, writes, seen, timestamp in requests:
+                    blind = origin, number, timestamp, BLIND_REPLY, writes, AT_ONE
+                    if not self._merges:
+                        self._add_unexecuted(blind)
+                    elif timestamp > switched_us:
+                        self._add(_origin_of(origin), number, [blind], {}, switched_us)
+                    elif (seen if isinstance(seen, int) else seen[-1]) >= copied:  # release 0.3.0 stored a number
+                        undated += writes
+            if undated and not self._store.flush_rules:
+                self._set_aside(undated, are_conflicts=True)
+            yield from self._store.pause()
 
     def _values_of(self, keys: Sequence[bytes]) -> Job[Sequence[Write]]:
         writes = yield from self._store.values(keys, False, reading_time_ms(self._host, self._store))
@@ -275,6 +288,7 @@ class OldWrites:
         if last_elected < entries.last:
             self._outbox_after_us = 0
         copied = _last_copied(self._host.disk(name), entries)
+        self._copied |= {name: copied} if copied < UNLIMITED else {}
         has_all = entries.first <= 1 or (0 < first_clock(entries) <= switched_us and entries.first <= copied + 1)
         if not (self._merges and has_all):
             yield from self._collect_table(entries, last_elected, copied)
@@ -287,11 +301,13 @@ class OldWrites:
                 # Clocks rise within a log. Isolated leaders have negative terms, and each has a log of its own.
                 origin = _origin_of(self._datacenter, name, min(entry.term, 0))
                 after_us = 0 if entry.seq > last_elected else switched_us
-                self._add(origin, entry.clock, *self._keys.with_last_deadlines(entry, lifetimes), after_us)
+                own = self._keys.lifetimes_in(entry, lifetimes)
+                self._add(origin, entry.clock, entry.operations, entry.present, after_us, own)
             yield from self._store.pause()
         self._has_gap |= last_elected < entries.acknowledged_after
         if self._merges and entries.acknowledged_after:
             self._has_gap |= first_named_clock(entries, entries.acknowledged_after) > switched_us
+            self._has_gap |= copied < entries.acknowledged_after
 
     def _collect_table(self, entries: EntryLog, last_elected: int, copied: int) -> Job[None]:
         """Note the keys of the entries that the log had no room for."""
@@ -334,8 +350,9 @@ class OldWrites:
         return rules is None or timestamp >= self._flushed_us or rules.outlives_flush(key)
 
     def _add(
-        self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int], after_us: int
-    ) -> None:
+        self, origin: int, number: int, operations: Sequence[Operation], present: dict[bytes, int], after_us: int,
+        lifetimes: Mapping[bytes, Lifetime] = {},
+    ) -> None:  # fmt: skip
         found, written = [], self._keys
         for operation in (one for one in operations if one[TIMESTAMP] > after_us):
             own, request, timestamp, reply, writes, source = operation
@@ -360,7 +377,7 @@ class OldWrites:
             if parts:
                 found.append((own, request, timestamp, reply, parts, source))
         if found:
-            self._file.append([pack((origin, number, found, present))])
+            self._file.append([pack((origin, number, found, present, int(Content.WRITES), lifetimes))])
 
     # ---- sending
 
@@ -418,7 +435,7 @@ class OldWrites:
         records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(ranges)
         entries: list[UnmergedEntry] = []
         are_values = False
-        for origin, number, operations, present, content in (Saved(*unpack(one)) for one in records):
+        for origin, number, operations, present, content, lifetimes in (Saved(*unpack(one)) for one in records):
             if entries and are_values != (content == Content.VALUES):
                 break
             are_values = content == Content.VALUES
@@ -427,7 +444,7 @@ class OldWrites:
                     break
                 self._set_aside_renewed([write for one in operations for write in _owned(one, owns)[WRITES]], present)
             own = [part for one in operations if (part := _owned(one, owns))[WRITES]]
-            entries += [(origin, number, own, present)] if own and content <= Content.VALUES else []
+            entries += [(origin, number, own, present, lifetimes)] if own and content <= Content.VALUES else []
             self._next += 1
         if entries:
             source = _origin_of(self._datacenter, self._map.switched_us, *[Content.VALUES.name] * are_values)

@@ -21,7 +21,6 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
-    NO_DEADLINE,
     OVERWRITE,
     SOURCE,
     TIMESTAMP,
@@ -34,7 +33,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.replication.datacenters.marks import OWN, VALUE_KEY, VALUE_MARKS, Mark, Marks, writes_of_values
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.ports import Change
-from dynomite_mp.replication.log.renewals import SentLifetimes
+from dynomite_mp.replication.log.renewals import Lifetime, SentLifetimes
 
 
 class WrittenKeys:
@@ -67,20 +66,14 @@ class WrittenKeys:
                 self.undated.update(key for write in changes if write[KIND] != EXPECT for key in write[KEYS])
             yield from self._store.pause()
 
-    def with_last_deadlines(self, entry: Entry, lifetimes: SentLifetimes) -> tuple[list[Operation], dict[bytes, int]]:
-        """Return an entry's operations and Entry.present, with the last deadline of each value that was renewed."""
-        found = lifetimes.of(entry.keys, entry.seq).items()
-        last, present = {key: one.last_ms for key, one in found if one.changed_us}, dict(entry.present)
-        for key in last.keys() & present.keys():
-            if present[key] > 0 and present[key] != last[key]:
-                self.renewed[key] = min(present[key], self.renewed.get(key, present[key]))
-                present[key] = last[key] or NO_DEADLINE
-
-        def dated(write: Write) -> Write:
-            is_renewed = len(write[KEYS]) == 1 and write[KEYS][0] in last
-            return self._store.with_deadline(write, last[write[KEYS][0]]) if is_renewed else write
-
-        return [(*one[:4], list(map(dated, one[WRITES])), one[SOURCE]) for one in entry.operations], present
+    def lifetimes_in(self, entry: Entry, lifetimes: SentLifetimes) -> dict[bytes, Lifetime]:
+        """Return the lifetimes of the entry's keys whose deadlines were set here. The leader's deadline may differ from
+        that of the copy, so they name no first one, and offer no whole value."""
+        found = {key: one for key, one in lifetimes.of(entry.keys, entry.seq).items() if one.began_us or one.changed_us}
+        for key, one in found.items():
+            if one.changed_us and 0 < (deadline := entry.present.get(key, 0)) != one.last_ms:
+                self.renewed[key] = min(deadline, self.renewed.get(key, deadline))
+        return {key: one._replace(first_ms=0, can_be_sent=False) for key, one in found.items()}
 
     def note_own(self, write: Write, timestamp: int) -> None:
         if write[KIND] == EXPECT:

@@ -6,7 +6,8 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.cluster_map import MapNode
 from dynomite_mp.replication.moves.ports import Stored
 from tests.sim.log.moves import MovingWorld
-from tests.sim.log.runs import ask
+from tests.sim.log.runs import Transaction, ask
+from tests.sim.log.scripts import delay_overwrites
 from tests.unit.replication.log.test_restored_datacenters import apart, empty, expected, settle, start, stop
 
 
@@ -78,7 +79,7 @@ def test_the_writes_that_an_old_log_has_dropped_are_merged_or_set_aside(has_over
     assert [key for key in missing if key not in saved] == []
 
 
-def changed(*remote, later=()):
+def changed(*remote, later=(), age_s=0):
     """Return a world that has grown, and the copies of its other datacenters from before that."""
     world = MovingWorld(1, 1, remote=remote, delay_ms=10)
     world.start()
@@ -87,6 +88,7 @@ def changed(*remote, later=()):
     settle(world)
     copies = {one: copy_of(one)[one] for one in others}
     write(first, *later)
+    world.run(age_s)
     world.change(add=[("dc1", "r0")])
     write(first, "INCRBY count 10")
     settle(world)
@@ -178,6 +180,54 @@ def test_a_write_with_a_time_from_before_the_switch_is_set_aside(has_overflowed)
     assert settle(world)[b"later"] == b"v"
     assert world.saved >= {b"fresh", b"visits", b"gone"}
     assert has_overflowed or world.saved == {b"fresh", b"visits", b"gone"}
+
+
+def test_all_values_are_set_aside_if_the_log_has_lost_writes_with_a_time_from_before_the_switch():
+    world, copies = changed((1, 1), age_s=10)
+    (second,) = stop(world, "dc2")
+    second.clock_offset_us, heal = -60_000_000, apart(world, copies)
+    start(copies, copies, with_position=True)
+    world.run(6)
+    write(second, "SET fresh v", "SET other v")
+    (log,) = (one.copy.log for one in second.node.replicas.values())
+    log.trim(log.last, 0, 1 << 30)
+    second.clock_offset_us = 0
+    heal()
+    settle(world)
+    assert b"fresh" in world.saved
+
+
+def test_a_set_in_an_outbox_with_a_time_from_before_the_switch_is_set_aside():
+    world, copies = changed((3, 1))
+    machines, heal = stop(world, "dc2"), apart(world, copies)
+    for machine in machines:
+        machine.clock_offset_us = -60_000_000
+    start(copies, copies, with_position=True)
+    world.run(6)
+    follower = next(one for one in machines for replica in one.node.replicas.values() if replica.leader != one.member)
+    delay_overwrites(follower)
+    assert ask(follower, "SET", "late", "v") == b"OK"
+    follower.kill()
+    del follower.send
+    for machine in machines:
+        machine.clock_offset_us = 0
+    heal()
+    world.run(5)
+    follower.start()
+    settle(world)
+    assert world.saved == {b"late"}
+
+
+@pytest.mark.parametrize("first", [b"SET key 0 NX PXAT %d", b"SET key 0 PXAT %d", b"PEXPIREAT key %d"])
+def test_a_key_that_has_expired_does_not_return_without_its_deadline(first):
+    world, copies = changed((1, 1))
+    heal, (second,) = restore(world, copies), copies
+    write(second, *["SET key 0"] * first.startswith(b"PEXPIREAT"))
+    commands = tuple((first % (second.wall_us() // 1000 + 2000)).split()), (b"INCR", b"key")
+    assert ask(second, Transaction(commands), level="DC_QUORUM")[-1] == 1
+    world.run(4)
+    heal()
+    assert b"key" not in settle(world)
 
 
 def test_a_node_from_before_the_first_change_joins_although_its_address_was_added_again():
