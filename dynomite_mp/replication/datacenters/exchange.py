@@ -248,7 +248,8 @@ class Peering:
             current = [one.status.origin for one in self.shippers if one.status]
             for shipper in self.shippers:
                 shipper.ship(self.origin, current)
-            self._ships_us = 2 * self._env.monotonic_us() - began_us if self.has_unsent else 0
+            ended_us = self._env.monotonic_us() if self.has_unsent else 0
+            self._ships_us = ended_us + min(ended_us - began_us, int(self._env.heartbeat_ms * 1000))
 
     @property
     def has_unsent(self) -> bool:

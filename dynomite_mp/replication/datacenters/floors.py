@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from functools import reduce
 
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
+from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -55,7 +55,7 @@ class Floors:
     def stored(self, source: Shipper, clock: int) -> dict[int, int]:
         """Return the origins that record the floor of a source whose values the next entry takes."""
         found = {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.missing(source).items()}
-        return found and {**found, slot(Slot.UNNAMED): self._copy.log.last + 1, slot(Slot.UNNAMED, 1): clock}
+        return found and {**found, UNNAMED_SEQ: self._copy.log.last + 1, UNNAMED_CLOCK: clock}
 
     def _of_source(self, source: int, mine: Seen) -> tuple[Seen, Seen]:
         """Return the floor copied from that place, and the part of it that a vector can still cover."""

@@ -98,6 +98,12 @@ def slot(kind: Slot, *of: int) -> int:
 
 
 HAS_RANGES, WRITTEN = slot(Slot.RANGE), slot(Slot.WRITTEN)
+UNNAMED_SEQ, UNNAMED_CLOCK = slot(Slot.UNNAMED), slot(Slot.UNNAMED, 1)
+
+
+def unnamed_until_us(origins: Mapping[int, int], since: int) -> int:
+    """Return up to when a catch-up behind that entry has claimed writes without their keys, or 0."""
+    return origins[UNNAMED_CLOCK] if origins.get(UNNAMED_SEQ, 0) > since else 0
 
 
 def is_base(number: int) -> bool:

@@ -304,11 +304,12 @@ class Batches:
     def _add_blind(self, batch: Batch, origin: int, request: Request) -> bool:
         """Return False if the log must be read first."""
         writes, acknowledged = request.payload, _acknowledgement(origin, request)
-        work, overtaking = self._executor.prepare_writes(writes), None
+        work, overtaking, misses = self._executor.prepare_writes(writes), None, list[Write]()
         losing = self._overwrites.newer_among(work.keys, acknowledged)
         timestamp = min(acknowledged.latest_us, batch.started_us)  # its coordinator knows only an upper bound
         if not self._is_recent(origin, request):
             missed, overtaking = self._missed[origin], self._missed[origin].overtaking
+            writes, misses = missed.ordered(request, acknowledged, self._env)
             dropped = missed.outdated(writes, acknowledged, self._env) | missed.superseded(request)
             writes = [one for one in writes if one[KEYS][0] not in dropped] + missed.deletions(dropped, acknowledged)
             losing |= missed.overwritten(work.keys, acknowledged)
@@ -320,6 +321,7 @@ class Batches:
         if overtaking is not None:
             overwritten_us = self._overwrites.last_times(work.keys)
             writes, later = self._later.on_top(writes, acknowledged, overtaking, losing, overwritten_us, self._env)
+            writes += misses
             for _, when, _, own in later:  # the next late overwrite must find this one before what has overtaken both
                 timestamp = min(timestamp, when - 1) if when > acknowledged.likely_us else timestamp
                 batch.remote_writes += len(own)

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import DATABASE, KEYS, KIND, OVERWRITE, Write
-from dynomite_mp.replication.datacenters.origins import Slot, slot
+from dynomite_mp.replication.datacenters.origins import unnamed_until_us
 from dynomite_mp.replication.log.change_table import REQUEST_KEY, rows_about
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -21,8 +21,6 @@ from dynomite_mp.replication.log.ports import Change
 from dynomite_mp.replication.log.rebase import entry_of_prior_keys
 from dynomite_mp.replication.log.renewals import MARGIN_MS
 from dynomite_mp.replication.log.scans import Scan
-
-UNNAMED_SEQ, UNNAMED_CLOCK = slot(Slot.UNNAMED), slot(Slot.UNNAMED, 1)
 
 
 class DroppedWrites:
@@ -65,8 +63,7 @@ class DroppedWrites:
     @property
     def copied_us(self) -> int:
         """Since the logs diverged, a catch-up has claimed writes up to this time without their keys. 0: none has."""
-        origins = self._copy.origins
-        return 0 if self._began_empty or origins.get(UNNAMED_SEQ, 0) <= self._since else origins[UNNAMED_CLOCK]
+        return 0 if self._began_empty else unnamed_until_us(self._copy.origins, self._since)
 
     def predates_history(self, timestamp: int) -> bool:
         """Return whether this side may have later writes of which neither the log nor the table names the keys."""

@@ -5,6 +5,9 @@ same key can overtake it. The leader applies those writes again on top of it. Th
 If a RENAME, COPY or SWAPDB has taken the earlier value, its target gets the late one. An update in place, such as
 PFMERGE, is repeated while its operands are unchanged. Targets and operands are the key's linked keys.
 
+A catch-up gives its own time to the values that it copies, and may hide deletions. If only such a value or deletion can
+be later, the overwrite is set aside, and a cache deletes the item.
+
 Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
 that the overwrite's coordinator had seen does not. A write that replaces the key goes by Acknowledgement.likely_us.
 """
@@ -30,6 +33,8 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
+from dynomite_mp.replication.datacenters.marks import is_copied
+from dynomite_mp.replication.datacenters.origins import unnamed_until_us
 from dynomite_mp.replication.log.change_table import rows_about
 from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, UNLIMITED
@@ -104,6 +109,7 @@ class MissedWrites:
             for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader checkpoints nothing
             for key in overwritten
         }
+        self._uncopied = dict(self._overwrites)  # the same without the values of catch-ups
         self._began_us, self._began_at = began  # the leader's start, and its first entry
 
     def covers(self, request: Request) -> bool:
@@ -122,9 +128,12 @@ class MissedWrites:
             last = entry.seq
             self.overtaking.read(entry, attempts.get(entry.seq, {}))
             operations = () if self._keys.isdisjoint(entry.keys) else filter(itemgetter(TIMESTAMP), entry.operations)
-            for origin, _, timestamp, reply, writes, _ in (*operations, *checkpointed_in(entry)):
+            for operation in (*operations, *checkpointed_in(entry)):
+                origin, _, timestamp, reply, writes, _ = operation
                 replaced = self._keys.intersection(key for one in writes if one[KIND] == OVERWRITE for key in one[KEYS])
-                self._overwrites |= dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
+                found = dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
+                self._overwrites |= found
+                self._uncopied |= {} if found and is_copied(operation) else found
         return self.scan.seq >= log.last
 
     def are_linked(self, writes: Sequence[Write]) -> bool:
@@ -137,6 +146,27 @@ class MissedWrites:
     def overwritten(self, keys: Iterable[bytes], acknowledged: Acknowledgement) -> set[bytes]:
         """Return the keys that have a newer overwrite in the log."""
         return {key for key in keys if acknowledged.loses_to(self._overwrites.get(key))}
+
+    def ordered(
+        self, request: Request, acknowledged: Acknowledgement, env: Environment
+    ) -> tuple[list[Write], list[Write]]:
+        """Set aside the overwrites whose order a catch-up has hidden. Return the others, and a cache's deletions."""
+        writes, rules = request.payload, self._copy.datastore.flush_rules
+        hidden = self._hidden([write[KEYS][0] for write in writes], acknowledged) if env.remote else set()
+        hidden = {key for key in hidden - self.superseded(request) if not (rules and rules.outlives_flush(key))}
+        if hidden and not rules:
+            set_aside([write for write in writes if write[KEYS][0] in hidden], env)
+        misses = list(map(rules.deletion, sorted(hidden))) if rules else []
+        return [write for write in writes if write[KEYS][0] not in hidden], misses
+
+    def _hidden(self, keys: Sequence[bytes], acknowledged: Acknowledgement) -> set[bytes]:
+        since = acknowledged.since
+        has_hidden = acknowledged.likely_us < unnamed_until_us(self._copy.origins, since)
+        found = set(keys) if has_hidden else self.overwritten(keys, acknowledged)
+        for key, row in () if self.is_complete(acknowledged) else self._copy.log.changes.get(keys).items():
+            if row.marks and row.replaced_after(since) > acknowledged.likely_us:
+                (found.add if row.is_value else found.discard)(key)
+        return {key for key in found if not acknowledged.loses_to(self._uncopied.get(key))}
 
     def outdated(self, writes: Sequence[Write], acknowledged: Acknowledgement, env: Environment) -> set[bytes]:
         """Return the keys that have a newer write that the log no longer has.
@@ -202,13 +232,16 @@ class LaterWrites:
         return found
 
     def overtaking(self, origin: int, request: Request, later: Sequence[Transaction]) -> Overtaking | None:
-        """Return None if the log must be read: the entries are large, or only it has the overwrites of a linked key."""
+        """Return None if the log must be read: the entries are large or of a catch-up, or only it has the overwrites of
+        a linked key."""
         found, size_bytes = Overtaking(self._copy.datastore, origin, [request]), 0
         for one in reversed(later):
             for packed in self._copy.log.read(one.seq, 0):
                 if (size_bytes := size_bytes + len(packed)) > READ_AT_ONCE_BYTES:
                     return None
-                found.read(entry_of(packed), one.attempts)
+                if any(map(is_copied, (entry := entry_of(packed)).operations)):
+                    return None
+                found.read(entry, one.attempts)
             if one.seq < self._copy.log.first:  # it is trimmed or damaged
                 return None
         return None if found.are_linked([write[KEYS][0] for write in request.payload]) else found
