@@ -96,6 +96,7 @@ class LocalCopy:
         self.can_promise = True  # the last write of the ballot has succeeded
         if has_crashed or self.log.was_damaged:
             self.doubt("the machine or its disk has failed" if has_crashed else "its log is damaged")
+        self.was_copied = disk.is_copy  # at this start
         if disk.is_copy:  # the original may since have voted, handed over entries, and seen a decision end
             self.doubt("its files are copies")
             self._lower(is_member=False, decision=Decision(), unmerged_origin=0, copied=(self.log.term, self.log.last))

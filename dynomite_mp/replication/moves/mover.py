@@ -87,6 +87,7 @@ class Mover:
         self._now_ms = self._since_ms = host.monotonic_us() / 1000
         self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
         self._highest = 0  # of the epochs of proposals
+        self._learned = 0  # maps, since this start
         self._unmapped: dict[str, Report] = {}  # while there is no map, by address
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
@@ -312,7 +313,8 @@ class Mover:
             if self._proposal is not None:
                 self._proposal.on_promise(sender, message)
             return None
-        after = accepting(self.store.stored, message)
+        replicas = self._host.log.replicas.values() if self._host.log is not None and self._learned <= 1 else ()
+        after = accepting(self.store.stored, message, is_restored=any(one.copy.was_copied for one in replicas))
         vote = after.promised, after.accepted, after.proposal
         if not self.is_member:  # a joining node only confirms that it knows no later map
             return Abstention(*vote) if self.id in self.map.participants else None
@@ -381,7 +383,7 @@ class Mover:
             if node.id not in after.lost and before.version:  # until it reports for itself
                 self._outsiders[node.address] = Report(was_removed=True, is_cleaning=True), self._now_ms
         self.was_removed = (self.was_removed or (was_member and before.version > 0)) and not self.is_member
-        self._since_ms, self._propose_ms = self._now_ms, -math.inf
+        self._since_ms, self._propose_ms, self._learned = self._now_ms, -math.inf, self._learned + 1
         self.steps.on_map(before, after)
         if (before.nodes, before.generation, was_member) != (after.nodes, after.generation, self.is_member) or (
             not before.version

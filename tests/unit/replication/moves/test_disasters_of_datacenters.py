@@ -26,6 +26,7 @@ SEEDS = {
     "a write from before a node knew the map meets a later deletion that the table has lost": 3255,
     "all datacenters have lost their positions, and two have only a part of their keys": 3330,
     "a trimmed log has lost its terms": 1000,
+    "all voters are restored to the pause while the new node is away": 3063,
 }
 
 
