@@ -53,9 +53,11 @@ class Floors:
         return {origin: last for origin, last in floor.items() if last > mine.get(origin, 0) and not is_base(last)}
 
     def stored(self, source: Shipper, clock: int) -> dict[int, int]:
-        """Return the origins that record the floor of a source whose values the next entry takes."""
+        """Return the origins that record the floor of a source whose values the next entry takes. The writes below
+        a floor are earlier than the first page that has it."""
         found = {slot(Slot.FLOOR, origin, source.remote.place): last for origin, last in self.missing(source).items()}
-        return found and {**found, UNNAMED_SEQ: self._copy.log.last + 1, UNNAMED_CLOCK: clock}
+        has_risen = not covers(self._copy.origins, found)
+        return found | ({UNNAMED_SEQ: self._copy.log.last + 1, UNNAMED_CLOCK: clock} if has_risen else {})
 
     def _of_source(self, source: int, mine: Seen) -> tuple[Seen, Seen]:
         """Return the floor copied from that place, and the part of it that a vector can still cover."""

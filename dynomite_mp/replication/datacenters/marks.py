@@ -23,7 +23,6 @@ from dynomite_mp.protocol.log.entries import (
     WANTED,
     WRITES,
     Entry,
-    Operation,
     Write,
     unpack,
 )
@@ -179,11 +178,6 @@ class Marks:
 def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
     """Return what an operation keeps of a value from a catch-up. Without marks, its keys have no history."""
     return pack((marks.contains if marks else {}, lifetime, key, marks.packed if marks else b""))
-
-
-def is_copied(operation: Operation) -> bool:
-    """Return whether it has values from a catch-up."""
-    return operation[SOURCE] == FROM_REMOTE_VALUE and bool(operation[REPLY] and unpack(operation[REPLY])[VALUE_KEY:])
 
 
 def writes_of_values(writes: Sequence[Write]) -> Sequence[Write]:

@@ -64,7 +64,7 @@ class Slot(IntEnum):
     # of a place: the last one that it was scanned for
     OFFSET = 23  # only in Entry.seen, of Limits.machine_boot; see deadlines.py
     PART = 24  # 1 if the keys without a position are the remains of an unfinished sync
-    UNNAMED = 25  # the last entry with a page whose source did not know all changed keys; with 1, that page's clock
+    UNNAMED = 25  # the last entry with a page that has raised a copied floor; with 1, that page's clock
 
 
 class Sync(IntEnum):

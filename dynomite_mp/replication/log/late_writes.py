@@ -5,8 +5,8 @@ same key can overtake it. The leader applies those writes again on top of it. Th
 If a RENAME, COPY or SWAPDB has taken the earlier value, its target gets the late one. An update in place, such as
 PFMERGE, is repeated while its operands are unchanged. Targets and operands are the key's linked keys.
 
-A catch-up gives its own time to the values that it copies, and may hide deletions. If only such a value or deletion can
-be later, the overwrite is set aside, and a cache deletes the item.
+A whole value from another datacenter has the time at which it was read, and a catch-up may hide deletions. If only such
+a value or deletion can be later, the overwrite is set aside, and a cache deletes the item.
 
 Invariant: a write that began after the overwrite's reply counts as later, however uncertain the clocks are. A write
 that the overwrite's coordinator had seen does not. A write that replaces the key goes by Acknowledgement.likely_us.
@@ -23,9 +23,11 @@ from dynomite_mp.datastore.interface import REPEATED_MOST, Attempts
 from dynomite_mp.protocol.log.entries import (
     COMMAND,
     DATABASE,
+    FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     OVERWRITE,
+    SOURCE,
     TIMESTAMP,
     Write,
     entry_of,
@@ -33,7 +35,6 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import BLIND
 from dynomite_mp.protocol.log.records import Request, compile_constructors
 from dynomite_mp.protocol.log.slices import Keys
-from dynomite_mp.replication.datacenters.marks import is_copied
 from dynomite_mp.replication.datacenters.origins import unnamed_until_us
 from dynomite_mp.replication.log.change_table import rows_about
 from dynomite_mp.replication.log.checkpointed_overwrites import checkpointed_in
@@ -109,7 +110,7 @@ class MissedWrites:
             for origin, timestamp, is_blind, overwritten in copy.unlogged  # an isolated leader checkpoints nothing
             for key in overwritten
         }
-        self._uncopied = dict(self._overwrites)  # the same without the values of catch-ups
+        self._uncopied = dict(self._overwrites)  # the same without the whole values of other datacenters
         self._began_us, self._began_at = began  # the leader's start, and its first entry
 
     def covers(self, request: Request) -> bool:
@@ -128,12 +129,11 @@ class MissedWrites:
             last = entry.seq
             self.overtaking.read(entry, attempts.get(entry.seq, {}))
             operations = () if self._keys.isdisjoint(entry.keys) else filter(itemgetter(TIMESTAMP), entry.operations)
-            for operation in (*operations, *checkpointed_in(entry)):
-                origin, _, timestamp, reply, writes, _ = operation
+            for origin, _, timestamp, reply, writes, source in (*operations, *checkpointed_in(entry)):
                 replaced = self._keys.intersection(key for one in writes if one[KIND] == OVERWRITE for key in one[KEYS])
                 found = dict.fromkeys(replaced, (timestamp, origin, entry.seq, reply == BLIND_REPLY))
                 self._overwrites |= found
-                self._uncopied |= {} if found and is_copied(operation) else found
+                self._uncopied |= {} if source == FROM_REMOTE_VALUE else found
         return self.scan.seq >= log.last
 
     def are_linked(self, writes: Sequence[Write]) -> bool:
@@ -150,7 +150,7 @@ class MissedWrites:
     def ordered(
         self, request: Request, acknowledged: Acknowledgement, env: Environment
     ) -> tuple[list[Write], list[Write]]:
-        """Set aside the overwrites whose order a catch-up has hidden. Return the others, and a cache's deletions."""
+        """Set aside the overwrites whose order is unknown. Return the others, and a cache's deletions."""
         writes, rules = request.payload, self._copy.datastore.flush_rules
         hidden = self._hidden([write[KEYS][0] for write in writes], acknowledged) if env.remote else set()
         hidden = {key for key in hidden - self.superseded(request) if not (rules and rules.outlives_flush(key))}
@@ -232,14 +232,16 @@ class LaterWrites:
         return found
 
     def overtaking(self, origin: int, request: Request, later: Sequence[Transaction]) -> Overtaking | None:
-        """Return None if the log must be read: the entries are large or of a catch-up, or only it has the overwrites of
-        a linked key."""
+        """Return None if the log must be read: the entries are large or have later whole values, or only it has the
+        overwrites of a linked key."""
+        likely_us = Acknowledgement(origin, request.since, request.timestamp, request.protocol).likely_us
         found, size_bytes = Overtaking(self._copy.datastore, origin, [request]), 0
         for one in reversed(later):
             for packed in self._copy.log.read(one.seq, 0):
                 if (size_bytes := size_bytes + len(packed)) > READ_AT_ONCE_BYTES:
                     return None
-                if any(map(is_copied, (entry := entry_of(packed)).operations)):
+                entry = entry_of(packed)
+                if any(own[SOURCE] == FROM_REMOTE_VALUE and own[TIMESTAMP] > likely_us for own in entry.operations):
                     return None
                 found.read(entry, one.attempts)
             if one.seq < self._copy.log.first:  # it is trimmed or damaged

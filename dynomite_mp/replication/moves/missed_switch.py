@@ -24,7 +24,7 @@ Invariants:
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
 - values have another source than writes, so the leader orders them by time. A replica whose log has dropped a write
-  sends its value, and another replica may send that write later;
+  sends its value, and another replica may send that write later. Each outbox has its own source for the same reason;
 - a cache's flush goes to every shard, and keeps the values that were stored after it.
 """
 
@@ -101,7 +101,7 @@ class Content(IntEnum):
 
 
 class Saved(NamedTuple):
-    """A record of the file. Apart from `content`, it is an UnmergedEntry."""
+    """A record of the file. Apart from `content` and `is_of_outbox`, it is an UnmergedEntry."""
 
     origin: int
     number: int
@@ -109,6 +109,7 @@ class Saved(NamedTuple):
     present: dict[bytes, int]
     content: int = Content.WRITES
     lifetimes: Mapping[bytes, Lifetime] = {}
+    is_of_outbox: bool = False
 
 
 def receiver_of(cluster_map: ClusterMap, own: str, reports: Mapping[str, Report | None]) -> str | None:
@@ -226,7 +227,7 @@ class OldWrites:
                     if not self._merges:
                         self._add_unexecuted(blind)
                     elif timestamp > switched_us:
-                        self._add(_origin_of(origin), number, [blind], {}, switched_us)
+                        self._add_blind(blind)
                     elif (seen if isinstance(seen, int) else seen[-1]) >= copied:  # release 0.3.0 stored a number
                         undated += writes
             if undated and not self._store.flush_rules:
@@ -267,6 +268,13 @@ class OldWrites:
         names = (shard.name for shard in self._map.layout.shards.get(self._datacenter, ()))
         if prepared := [name for name in names if (record := records.get(name)) and record.seq == 1]:
             yield self._host.forget(prepared)
+
+    def _add_blind(self, blind: Operation) -> None:
+        """Keep the overwrites of an outbox for the merge. Their keys' whole values may not have them."""
+        origin, number, timestamp, reply, writes, source = blind
+        if kept := [one for one in writes if self._survives(one[KEYS][0], timestamp)]:
+            operations = [(origin, number, timestamp, reply, kept, source)]
+            self._file.append([pack((_origin_of(origin), number, operations, {}, int(Content.WRITES), {}, True))])
 
     def _add_unexecuted(self, blind: Operation) -> None:
         """Keep the overwrites of an outbox that are later than the switch and than their keys' values."""
@@ -434,11 +442,12 @@ class OldWrites:
     def _read_page(self, shard: Shard, ranges: Ranges) -> None:
         records, owns = self._file.read(self._next, PAGE_BYTES), self._host.keys_in(ranges)
         entries: list[UnmergedEntry] = []
-        are_values = False
-        for origin, number, operations, present, content, lifetimes in (Saved(*unpack(one)) for one in records):
-            if entries and are_values != (content == Content.VALUES):
+        are_values, outbox = False, 0
+        for saved in (Saved(*unpack(one)) for one in records):
+            origin, number, operations, present, content, lifetimes, is_of_outbox = saved
+            if entries and (are_values, outbox) != (content == Content.VALUES, origin * is_of_outbox):
                 break
-            are_values = content == Content.VALUES
+            are_values, outbox = content == Content.VALUES, origin * is_of_outbox
             if content == Content.RENEWED:
                 if entries:  # the reply to those may name its keys
                     break
@@ -447,7 +456,8 @@ class OldWrites:
             entries += [(origin, number, own, present, lifetimes)] if own and content <= Content.VALUES else []
             self._next += 1
         if entries:
-            source = _origin_of(self._datacenter, self._map.switched_us, *[Content.VALUES.name] * are_values)
+            name = [outbox] if outbox else [Content.VALUES.name] * are_values
+            source = _origin_of(self._datacenter, self._map.switched_us, *name)
             self.sender.take(Unmerged(self._host.nonce(), shard.name, source, entries, are_values=are_values))
 
     def _set_aside_renewed(self, values: Sequence[Write], deadlines: Mapping[bytes, int]) -> None:

@@ -218,6 +218,25 @@ def test_a_set_in_an_outbox_with_a_time_from_before_the_switch_is_set_aside():
     assert world.saved == {b"late"}
 
 
+def test_a_set_in_an_outbox_undoes_no_later_write_of_its_own_datacenter():
+    world, copies = changed((3, 1))
+    heal = restore(world, copies)
+    follower = next(one for one in copies for replica in one.node.replicas.values() if replica.leader != one.member)
+    other = next(one for one in copies if one is not follower)
+    write(other, "SET {r}a v", "RENAME {r}a {r}b")
+    delay_overwrites(follower)
+    assert {ask(follower, "SET", key, "10") for key in ("set", "removed", "counted", "{r}b")} == {b"OK"}
+    follower.kill()
+    del follower.send
+    world.run(0.1)
+    write(other, "SET set 20", "SET removed v", "DEL removed", "INCR counted")
+    heal()
+    world.run(6)
+    follower.start()
+    keys = settle(world)
+    assert [keys.get(key) for key in (b"set", b"removed", b"counted", b"{r}b")] == [b"20", None, b"11", b"10"]
+
+
 @pytest.mark.parametrize("first", [b"SET key 0 NX PXAT %d", b"SET key 0 PXAT %d", b"PEXPIREAT key %d"])
 def test_a_key_that_has_expired_does_not_return_without_its_deadline(first):
     world, copies = changed((1, 1))

@@ -1,22 +1,72 @@
-"""An outbox's SET reaches the leader after a catch-up from another datacenter. In the simulator."""
+"""An outbox's SET reaches the leader after whole values from another datacenter. In the simulator."""
 
 import pytest
 
+from dynomite_mp.protocol.log.messages import CatchingUp
+from dynomite_mp.replication.datacenters.origins import UNNAMED_SEQ
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.runs import ask
 from tests.sim.log.scripts import delay_overwrites, stored
 from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader, overflow, write
 
 
-@pytest.mark.parametrize("has_table", [False, True], ids=["all keys", "changed keys"])
-def test_a_set_is_set_aside_if_a_catch_up_hides_its_order(has_table):
-    world, one, other = datacenters(racks=3, limits=SHORT_LOG)
+def three_racks(limits=SHORT_LOG):
+    """Return a world, its two leaders, and a follower of the first."""
+    world, one, other = datacenters(racks=3, limits=limits)
     one, other = (
         next(own for own in world.machines.values() if own.member == replica.leader)
         for machine in (one, other)
         for replica in machine.node.replicas.values()
     )
     follower = next(own for own in world.machines.values() if own.datacenter == one.datacenter and own is not one)
+    return world, one, other, follower
+
+
+def set_aside_in(world):
+    return b"".join(own[1] for own in world.counts if own[0] == "set aside")
+
+
+def test_a_set_is_set_aside_if_the_whole_value_of_an_earlier_conflict_arrives_first():
+    world, one, other, follower = three_racks()
+    heal = isolate(other)
+    write(one, "APPEND key a")
+    write(other, "APPEND key b")
+    world.run(0.5)
+    delay_overwrites(follower)
+    assert ask(follower, "SET", "key", "late") == b"OK"
+    follower.kill()
+    del follower.send
+    heal()
+    world.run(3)
+    follower.start()
+    world.run(3)
+    settled(world)
+    assert b"late" in set_aside_in(world)
+
+
+def test_a_set_during_a_copy_of_all_keys_counts():
+    world, one, other, follower = three_racks(None)
+    write(one, *(f"SET k{number} v" for number in range(100)))
+    settled(world)
+    heal = isolate(other)
+    write(other, "SET dropped v", "SET kept v")
+    log = leader(other)._copy.log
+    log.trim(log.last, 0, 1 << 30)
+    heal()
+    assert world.run(10, lambda: UNNAMED_SEQ in leader(one)._copy.origins, every_us=0)
+    world.run(0.005)
+    deliver = delay_overwrites(follower)
+    assert ask(follower, "SET", "fresh", "v") == b"OK"
+    assert leader(one).exchange.catch_up.state is CatchingUp.COPIES
+    world.run(3)
+    deliver()
+    settled(world)
+    assert (stored(other, "fresh"), set_aside_in(world)) == (b"v", b"")
+
+
+@pytest.mark.parametrize("has_table", [False, True], ids=["all keys", "changed keys"])
+def test_a_set_is_set_aside_if_a_catch_up_hides_its_order(has_table):
+    world, one, other, follower = three_racks()
     write(one, "SET quiet old")
     settled(world)
     heal, keys = isolate(other), [b"quiet", b"earlier", b"deleted", b"counted", b"replaced"]
@@ -36,7 +86,6 @@ def test_a_set_is_set_aside_if_a_catch_up_hides_its_order(has_table):
     follower.start()
     world.run(3)
     settled(world)
-    saved = b"".join(own[1] for own in world.counts if own[0] == "set aside")
-    assert [key for key in keys if key in saved] == keys[has_table:-1]
+    assert [key for key in keys if key in set_aside_in(world)] == keys[has_table:-1]
     assert stored(other, "quiet") == (b"10" if has_table else b"old")
     assert (stored(other, "deleted"), stored(other, "replaced")) == (None, b"new")
