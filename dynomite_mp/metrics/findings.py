@@ -266,7 +266,8 @@ def _remote_lag(survey: Survey, name: str, report: NodeReport) -> Iterator[Findi
     for row in report.lags:
         if row.oldest_ms > REMOTE_LAG_MS:
             text = f"datacenter {row.name} is {row.oldest_ms / 1000:.0f} s behind this node"
-            yield Finding(WARNING, "lag", text, "Check that datacenter, and the bandwidth of the link to it.")
+            advice = "Check that datacenter, and the bandwidth of the link to it. If it copies all keys again and again"
+            yield Finding(WARNING, "lag", text, f"{advice}, raise hint_log_bytes_max.")
 
 
 def _security(survey: Survey, name: str, report: NodeReport) -> Iterator[Finding]:

@@ -7,7 +7,7 @@ a switch replaces every log, and because a log needs a datastore that does not l
 Invariant: an agreement never depends on a disk that is gone. Without a majority, the answers of all voters that are
 not declared lost decide. A voter with a new disk abstains: it counts in no majority, but it counts among all. If the
 voters that are lost or abstain could have decided by themselves, the joining nodes must answer too, because one of
-them may know that decision. A voter with copied files abstains too, in the pause that it starts in or learns first.
+them may know that decision. A voter with copied files abstains in a pause too, because its copy may be older.
 """
 
 from collections.abc import Callable, Collection
@@ -18,10 +18,8 @@ from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.ports import NO_EPOCH, Stored
 
 
-def accepting(stored: Stored, message: Prepare | Accept, *, is_restored: bool = False) -> Stored:
-    """Return the state of an acceptor after a message. `is_restored`: it may have forgotten its vote on this map."""
-    if is_restored and stored.map is not None and stored.map.is_paused:
-        stored = replace(stored, abstains=True)
+def accepting(stored: Stored, message: Prepare | Accept) -> Stored:
+    """Return the state of an acceptor after a message."""
     if message.epoch < stored.promised:
         return stored
     if isinstance(message, Prepare):

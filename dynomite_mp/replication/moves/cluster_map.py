@@ -175,3 +175,9 @@ class ClusterMap(MapFields):
 
 def nodes_of(rows: Sequence[Sequence[Any]]) -> Nodes:
     return tuple(MapNode(one, dc, rack, host, port, tuple(tokens)) for one, dc, rack, host, port, tokens, *_ in rows)
+
+
+def described(cluster_map: ClusterMap) -> str:
+    if cluster_map.target:
+        return "requests are paused for the switch" if cluster_map.is_paused else "keys are being copied"
+    return f"{len(cluster_map.nodes)} nodes, no change is under way"

@@ -41,7 +41,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.answers import Answers
-from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode, described
 from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
@@ -87,7 +87,7 @@ class Mover:
         self._now_ms = self._since_ms = host.monotonic_us() / 1000
         self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
         self._highest = 0  # of the epochs of proposals
-        self._learned = 0  # maps, since this start
+        self._has_voted = False  # since this start
         self._unmapped: dict[str, Report] = {}  # while there is no map, by address
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
@@ -313,14 +313,19 @@ class Mover:
             if self._proposal is not None:
                 self._proposal.on_promise(sender, message)
             return None
-        replicas = self._host.log.replicas.values() if self._host.log is not None and self._learned <= 1 else ()
-        after = accepting(self.store.stored, message, is_restored=any(one.copy.was_copied for one in replicas))
+        after = accepting(self._with_doubt(self.store.stored), message)
         vote = after.promised, after.accepted, after.proposal
         if not self.is_member:  # a joining node only confirms that it knows no later map
             return Abstention(*vote) if self.id in self.map.participants else None
         if not self.store.save(after):
             return None
-        return Abstention(*vote) if after.abstains else Promise(*vote)
+        self._has_voted = True
+        return Abstention(*vote) if after.abstains and self.map.is_paused else Promise(*vote)
+
+    def _with_doubt(self, stored: Stored) -> Stored:
+        """Return the stored state. A node with copied files abstains until it has voted and then learned a map."""
+        replicas = self._host.log.replicas.values() if self._host.log is not None and not self._has_voted else ()
+        return replace(stored, abstains=True) if any(one.copy.was_copied for one in replicas) else stored
 
     def _on_copy(self, address: str, message: Any) -> None:
         if isinstance(message, Pull):
@@ -353,9 +358,10 @@ class Mover:
                 return  # it is a cluster of its own, which another one has been told to add
         if (after, me) == (before, stored.id):
             return
-        kept = Stored(after, me, held=stored.held, has_leftovers=stored.has_leftovers, hashing=stored.hashing)
-        kept = replace(kept, data_store=stored.data_store, old_writes=stored.old_writes)
-        kept = replace(kept, awaits_others=stored.awaits_others, abstains=after.is_paused and me != stored.id)
+        names = "held", "has_leftovers", "hashing", "data_store", "old_writes", "awaits_others"
+        kept = Stored(after, me, **{name: getattr(stored, name) for name in names})
+        abstains = self._with_doubt(stored).abstains and not self._has_voted and after.generation == before.generation
+        kept = replace(kept, abstains=abstains or (after.is_paused and me != stored.id))
         if before.is_paused and after.generation == before.next_generation:
             kept = replace(kept, held=union(stored.held, before.layout.ranges_of(me)), awaits_others=True)
             kept = replace(kept, given=without(before.layout.ranges_of(me), after.layout.ranges_of(me)))
@@ -383,7 +389,7 @@ class Mover:
             if node.id not in after.lost and before.version:  # until it reports for itself
                 self._outsiders[node.address] = Report(was_removed=True, is_cleaning=True), self._now_ms
         self.was_removed = (self.was_removed or (was_member and before.version > 0)) and not self.is_member
-        self._since_ms, self._propose_ms, self._learned = self._now_ms, -math.inf, self._learned + 1
+        self._since_ms, self._propose_ms = self._now_ms, -math.inf
         self.steps.on_map(before, after)
         if (before.nodes, before.generation, was_member) != (after.nodes, after.generation, self.is_member) or (
             not before.version
@@ -396,6 +402,7 @@ class Mover:
 
     def act(self) -> None:
         self._now_ms = self._host.monotonic_us() / 1000
+        self.store.save(self._with_doubt(self.store.stored))  # after a restart, the files no longer look copied
         self._note_excluding()
         self._answers.tick()
         self._drive()
@@ -491,9 +498,3 @@ class Mover:
         has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
         is_over = (is_driver and has_failed) or waited_ms > self._patience_ms * (1 if is_driver else 1.5)
         return current.resumed() if is_over else None
-
-
-def described(cluster_map: ClusterMap) -> str:
-    if cluster_map.target:
-        return "requests are paused for the switch" if cluster_map.is_paused else "keys are being copied"
-    return f"{len(cluster_map.nodes)} nodes, no change is under way"

@@ -50,7 +50,7 @@ class Stored:
     proposal: ClusterMap | None = None
     """The next map that it has accepted."""
     abstains: bool = False
-    """It has got the map on a new disk, so it may have voted on the next one before."""
+    """It has got the map on a new disk or in copied files, so it may have voted on later ones. Only a pause uses it."""
     held: Ranges = ()
     """A change has put keys of these tokens into its datastore, or may take them away."""
     has_leftovers: bool = False

@@ -289,3 +289,30 @@ def test_a_removed_node_that_is_restored_sets_its_later_writes_aside():
     heal()
     assert world.run(30, lambda: third.stored.map and not third.stored.old_writes)
     assert world.saved == {b"late"} and first.store.keys.get(b"early") == b"old"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_restored_voters_do_not_end_a_pause_without_the_new_node(restarts):
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    world.start()
+    first, second = world.members
+    settle(world)
+    world.change(add=[("dc1", "r0")])
+    assert world.run(10, lambda: first.mover.map.is_paused, every_us=0)
+    copies = copy_of(first) | copy_of(second)
+    assert not second.stored.map.is_paused
+    settle(world)
+    (added,) = set(world.members) - copies.keys()
+    write(first, *(f"SET {key.decode()} v" for key in expected(later=0)))
+    settle(world)
+    held = expected(later=0).keys() & added.store.keys.values.keys()
+    stop(world, "dc1"), stop(world, "dc2")
+    start([second], copies, with_position=True)
+    world.run(1)
+    if restarts:
+        start(stop(world, "dc2"))
+    start([first], copies, with_position=True)
+    world.run(10)
+    assert first.stored.map.is_paused
+    start([added])
+    assert held and settle(world).keys() >= held
