@@ -82,7 +82,7 @@ def test_a_former_owner_counts_deadlines_from_the_clock_of_most_nodes():
                 client.sock.sendall(exchange.payload)
                 replies = [client.reply() for _ in range(exchange.replies)]
         except StopIteration:
-            [(_, _, [operation], _)] = sender.take.call_args.args[0].entries
+            [(_, _, [operation], *_)] = sender.take.call_args.args[0].entries
     assert 500 < int(operation[WRITES][0][COMMAND].partition(b" T")[2].split()[0]) - right_s < 1100
 
 
