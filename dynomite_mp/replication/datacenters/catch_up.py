@@ -116,8 +116,9 @@ class CatchUp:
 
     @property
     def fills(self) -> bool:
-        """Whether a full sync is running that can end without a commit. The first commit gives a log its id."""
-        return self._round is not None and self._round.mode is Mode.FILLS and bool(self._copy.ballot.log_id)
+        """Whether a full sync runs or is expected, and can end without a commit. The first one gives a log its id."""
+        is_due = self._round.mode is Mode.FILLS if self._round else self.is_filling and self._is_undecided
+        return is_due and bool(self._copy.ballot.log_id)
 
     def holds(self, origin: int, number: int) -> bool:
         """Return whether that entry must wait, for a scan or for its sender's writes under a former origin."""

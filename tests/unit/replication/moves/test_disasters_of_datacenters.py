@@ -27,6 +27,7 @@ SEEDS = {
     "all datacenters have lost their positions, and two have only a part of their keys": 3330,
     "a trimmed log has lost its terms": 1000,
     "all voters are restored to the pause while the new node is away": 3063,
+    "an empty leader is elected before it hears the source of its fill": 4739,
 }
 
 
