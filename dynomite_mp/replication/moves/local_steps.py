@@ -22,7 +22,7 @@ from functools import partial
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
-from dynomite_mp.protocol.log.entries import RESERVED, START, Position
+from dynomite_mp.protocol.log.entries import RESERVED, Position
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
@@ -41,6 +41,7 @@ from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep
 from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
+from dynomite_mp.replication.moves.restored_files import doubt_votes, note_restored_map
 from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
@@ -80,9 +81,10 @@ class LocalSteps:
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
         # It may have reported that it is prepared before it was restarted.
         self._is_frozen = store.stored.map is not None and store.stored.map.is_paused
+        doubt_votes(store)
         if (own := store.stored.map) and (store.stored.held or not self.is_active):  # a new disk holds no ranges
             former = self.former_shards(own, store.stored.id)
-            next_logs.note_restored_map(host.disk, former, own.layout.shards_at(store.stored.id))
+            note_restored_map(host.disk, former, own.layout.shards_at(store.stored.id))
 
     @property
     def _takes_part(self) -> bool:
@@ -118,21 +120,6 @@ class LocalSteps:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
             self._job, self._is_connected = None, False
             self._host.connect(False)
-
-    def note_missed_switch(self, after: ClusterMap, me: str, *, was_paused: bool) -> bool:
-        """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
-        may have acknowledged writes since the switch that are to be saved. Raise OSError."""
-        is_of_cluster = self._store.stored.map is not None or any(map(next_logs.has_met_others, self._replicas))
-        is_of_cluster |= any(next_logs.has_only_later_writes(one, after.switched_us) for one in self._replicas)
-        if not (is_of_cluster and any(one.copy.log.last or one.copy.ballot.floor > START for one in self._replicas)):
-            return False
-        disks = [self._host.disk(shard.name) for shard in after.layout.shards_at(me)]
-        next_logs.mark_missed(disks)
-        has_missed = not disks or any(disk.load("ballot") == next_logs.missed_ballot() for disk in disks)
-        was_paused &= next_logs.last_clock(self._replicas) <= after.switched_us  # it may have learned of that late
-        has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in self._replicas)
-        has_no_receiver = not disks or len(after.layout.shards) == 1
-        return has_missed and after.switched_us > 0 and not (self._limits.is_cache and has_no_receiver)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
         """Stop this node's elections and full syncs from waiting for the nodes that the map calls dead."""

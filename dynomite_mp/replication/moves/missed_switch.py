@@ -20,7 +20,7 @@ Invariants:
 - no deadline that was replaced in time deletes a key. A renewal brings no key back, because a client may have deleted
   that key before the switch. So a renewed value is set aside if a former deadline has passed;
 - the value of a key is set aside if a write behind the copy has a time from before the switch, as with a slow clock;
-- if neither the log nor the table of changed keys reaches back to the switch, all values are set aside;
+- all values are set aside if there is no log, or neither it nor the table of changed keys reaches back to the switch;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
 - values have another source than writes, so the leader orders them by time. A replica whose log has dropped a write
@@ -81,6 +81,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 PAGE_BYTES: Final = 128 << 10
 ROWS_AT_ONCE: Final = 100
+UNLOGGED: Final = "unlogged"
+"""A former shard has a file of this name if the node has served it without a log."""
 
 
 class Part(NamedTuple):
@@ -312,7 +314,7 @@ class OldWrites:
                 own = self._keys.lifetimes_in(entry, lifetimes)
                 self._add(origin, entry.clock, entry.operations, entry.present, after_us, own)
             yield from self._store.pause()
-        self._has_gap |= last_elected < entries.acknowledged_after
+        self._has_gap |= last_elected < entries.acknowledged_after or bool(self._host.disk(name).load(UNLOGGED))
         if self._merges and entries.acknowledged_after:
             self._has_gap |= first_named_clock(entries, entries.acknowledged_after) > switched_us
             self._has_gap |= copied < entries.acknowledged_after

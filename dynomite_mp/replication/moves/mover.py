@@ -49,6 +49,7 @@ from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
 from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of, unknown_racks
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
+from dynomite_mp.replication.moves.restored_files import has_copied_files, note_missed_switch
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -324,8 +325,7 @@ class Mover:
 
     def _with_doubt(self, stored: Stored) -> Stored:
         """Return the stored state. A node with copied files abstains until it has voted and then learned a map."""
-        replicas = self._host.log.replicas.values() if self._host.log is not None and not self._has_voted else ()
-        return replace(stored, abstains=True) if any(one.copy.was_copied for one in replicas) else stored
+        return replace(stored, abstains=True) if not self._has_voted and has_copied_files(self._host) else stored
 
     def _on_copy(self, address: str, message: Any) -> None:
         if isinstance(message, Pull):
@@ -373,7 +373,7 @@ class Mover:
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if after.generation != before.generation:
             with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
-                if self.steps.note_missed_switch(after, me, was_paused=before.is_paused and not stored.abstains):
+                if note_missed_switch(self._host, stored, after, me, is_cache=self._limits.is_cache):
                     kept = replace(kept, old_writes=OldWritesStep.COLLECT)
         if not self.store.save(kept):
             return

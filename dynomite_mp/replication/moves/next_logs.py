@@ -6,16 +6,14 @@ causes a full sync. A node also withdraws that record when the pause ends. Each 
 datacenters' logs, so they send no keys again.
 """
 
-import logging
 import zlib
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS, START, entry_of
+from dynomite_mp.protocol.log.entries import HOME, SEQ_BITS, START, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains
 from dynomite_mp.protocol.log.moves import Holding, Report
 from dynomite_mp.replication.datacenters.homes import moves_in
-from dynomite_mp.replication.datacenters.old_keys import had_log
 from dynomite_mp.replication.datacenters.origins import (
     LOG_BITS,
     MISSED_SWITCH,
@@ -30,17 +28,13 @@ from dynomite_mp.replication.datacenters.origins import (
 )
 from dynomite_mp.replication.datacenters.rounds import awaits_keys
 from dynomite_mp.replication.datacenters.shipper import Shipper
-from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.leader import Leader
-from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
-
-log = logging.getLogger("dynomite_mp.io")
 
 REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a follower
 
@@ -171,52 +165,6 @@ def last_clock(replicas: Iterable[Replica]) -> int:
     return max((entry_of(one).clock for own in replicas for one in own.copy.log.read(own.copy.log.last, 0)), default=0)
 
 
-def has_met_others(replica: Replica) -> bool:
-    """Return whether its log has committed with another rack, or followed another datacenter. A new disk can begin a
-    log alone, which shows nothing about its keys."""
-    if replica.copy.ballot.log_id and len(replica.shard.members) > 1:
-        return True
-    if had_log(replica.copy.origins):
-        return True
-    entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
-    return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
-
-
-def has_only_later_writes(replica: Replica, switched_us: int) -> bool:
-    """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
-    while it reaches no peer."""
-    copy, first = replica.copy, next((page[0] for page in replica.copy.log.pages(0)), None)
-    if first is not None and not first.clock:  # with one datacenter, only an isolated leader writes alone
-        return copy.log.position_at(copy.log.last) == START and copy.contents is not Contents.UNKNOWN
-    if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:
-        return False
-    began_us = min(first.clock, copy.ballot.log_id or first.clock)
-    return began_us > switched_us > 0 and any(0 < origin < RESET for origin in copy.origins)
-
-
-def missed_ballot() -> bytes:
-    """Return the ballot of a replica that has missed the switch. Its floor says that its keys are old, and not of
-    another cluster."""
-    return Ballot(floor=MISSED_SWITCH).stored()
-
-
-def mark_missed(disks: Iterable[Disk]) -> None:
-    """Give that ballot to the replicas that have none. Raise OSError."""
-    for disk in disks:
-        if disk.load("ballot") is None:
-            disk.save("ballot", missed_ballot(), sync=True)
-
-
-def note_restored_map(disk_of: Callable[[str], Disk], former: Iterable[str], shards: Iterable[Shard]) -> None:
-    """Mark the shards as missed if an operator has put a newer map beside the logs of former shards. A log that never
-    had an entry shows nothing about the keys, which may be those of another application."""
-    try:
-        if any(unsealed(disk_of(name).load("terms")) for name in former):
-            mark_missed(disk for shard in shards if (disk := disk_of(shard.name)).load("terms") is None)
-    except OSError as failure:
-        log.error("the files of the restored map's shards cannot be written: %s; fix that and restart", failure)
-
-
 def is_incomplete(replica: Replica, *, in_change: bool) -> bool:
     """See Report.incomplete."""
     if in_change:
@@ -229,6 +177,12 @@ def ranges_with_losses(paused: ClusterMap, reports: Mapping[str, Report | None])
     """Return the tokens whose logs have lost writes in some datacenter, unless an operator has accepted that."""
     named = ((paused.layout.shards_at(one), report.incomplete) for one, report in reports.items() if report)
     return union(*(shard.ranges for shards, names in named for shard in shards if shard.name in names))
+
+
+def missed_ballot() -> bytes:
+    """Return the ballot of a replica that has missed the switch. Its floor says that its keys are old, and not of
+    another cluster."""
+    return Ballot(floor=MISSED_SWITCH).stored()
 
 
 def first_ballot(cluster_map: ClusterMap, *, had_lost_writes: bool) -> bytes:

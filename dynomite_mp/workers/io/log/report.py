@@ -67,7 +67,7 @@ def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
     rows = []
     for name, replica in node.replicas.items():
         remote, ballot = replica.remote_diagnosis(), replica.copy.ballot
-        stuck = remote or replica.diagnosis()
+        stuck = None if replica.is_frozen else remote or replica.diagnosis()  # it waits for a topology change
         for choice in stuck.choices if stuck else ():
             assert stuck is not None
             state, members = (UNDECIDED, [choice.leader]) if choice.leader else (WAITING, choice.lost)

@@ -5,6 +5,7 @@ import pytest
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.cluster_map import MapNode
 from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.moves import MovingWorld
 from tests.sim.log.runs import Transaction, ask
 from tests.sim.log.scripts import delay_overwrites
@@ -32,6 +33,14 @@ def restore(world, copies):
     start(copies, copies, with_position=True)
     world.run(6)
     return heal
+
+
+def restore_rack(world, copies):
+    """Like `restore`, for one rack. The other racks are stopped meanwhile."""
+    others = [one for one in stop(world, "dc1") if one not in copies]
+    start(copies, copies, with_position=True)
+    world.run(6)
+    return lambda: start(others)
 
 
 @pytest.mark.parametrize("filler", [0, 12], ids=["the log has all", "the table has the rest"])
@@ -313,6 +322,28 @@ def test_restored_voters_do_not_end_a_pause_without_the_new_node(restarts):
         start(stop(world, "dc2"))
     start([first], copies, with_position=True)
     world.run(10)
-    assert first.stored.map.is_paused
+    assert first.stored.map.is_paused and not recovery_rows(first.node)
     start([added])
     assert held and settle(world).keys() >= held
+
+
+@pytest.mark.parametrize("place", [("dc1", "r1"), ("dc2", "r0")], ids=["a rack", "a datacenter"])
+@pytest.mark.parametrize("is_paused", [False, True], ids=["copying", "paused"])
+def test_a_node_that_is_restored_from_before_its_first_log_takes_the_newer_keys(place, is_paused):
+    world = MovingWorld(1, 1, delay_ms=10)
+    world.start()
+    (first,) = world.members
+    first.store.keys.values |= {b"changed": b"old", b"deleted": b"old"}
+    world.change(add=[place])
+    assert world.run(10, lambda: first.stored.map.is_paused == is_paused, every_us=0)
+    copies = copy_of(first)
+    assert not first.stored.map.layout.has_log
+    assert world.run(30, world.has_changed)
+    write(first, "SET changed new", "DEL deleted")
+    settle(world)
+    heal = restore(world, copies) if place[0] == "dc2" else restore_rack(world, copies)
+    assert first.stored.map.is_paused == is_paused
+    first.store.keys.values |= {} if is_paused else {b"unlogged": b"v"}
+    heal()
+    assert settle(world) == {b"changed": b"new"}
+    assert (b"unlogged" in world.saved, bool(world.saved)) == (not is_paused, not is_paused)

@@ -1,0 +1,98 @@
+"""Notices that a node's keys and files are from before a switch, so that its new replicas treat the keys as old.
+
+Keys count as old only if the files show that they are of this cluster. Any other keys stay foreign, and no sync deletes
+them.
+"""
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dynomite_mp.protocol.log.entries import RESET, START, entry_of
+from dynomite_mp.protocol.log.messages import Contents
+from dynomite_mp.replication.datacenters.old_keys import had_log
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, remote_origins, slot
+from dynomite_mp.replication.log.checksums import unsealed
+from dynomite_mp.replication.log.ports import Disk
+from dynomite_mp.replication.log.replica import Replica
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.missed_switch import UNLOGGED
+from dynomite_mp.replication.moves.next_logs import last_clock, missed_ballot
+from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
+
+log = logging.getLogger("dynomite_mp.io")
+
+
+def has_copied_files(host: MoveHost) -> bool:
+    return host.log is not None and any(one.copy.was_copied for one in host.log.replicas.values())
+
+
+def doubt_votes(store: MapStore) -> None:
+    """Call this at a start. Only a log's files show that they are copies, so a node without a log assumes that."""
+    if store.stored.map is not None and not store.stored.map.layout.has_log:
+        store.save(replace(store.stored, abstains=True))
+
+
+def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: str, *, is_cache: bool) -> bool:
+    """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
+    may have acknowledged writes since the switch that are to be saved. Raise OSError."""
+    before, replicas = stored.map, list(host.log.replicas.values()) if host.log is not None else []
+    unlogged = before.layout.shards_at(stored.id) if before is not None and not before.layout.has_log else []
+    is_of_cluster = before is not None or any(map(_has_met_others, replicas))
+    is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
+    has_served = unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
+    if not (is_of_cluster and has_served):
+        return False
+    disks = [host.disk(shard.name) for shard in after.layout.shards_at(me)]
+    _mark_missed(disks)
+    has_missed = not disks or any(disk.load("ballot") == missed_ballot() for disk in disks)
+    was_paused = before is not None and before.is_paused and bool(unlogged or not stored.abstains)
+    was_paused &= last_clock(replicas) <= after.switched_us  # it may have learned of that late
+    has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in replicas)
+    has_no_receiver = not disks or len(after.layout.shards) == 1
+    if not (has_missed and after.switched_us) or (is_cache and (unlogged or has_no_receiver)):
+        return False
+    for shard in unlogged:
+        host.disk(shard.name).save(UNLOGGED, b"1", sync=True)
+    return True
+
+
+def _has_met_others(replica: Replica) -> bool:
+    """Return whether its log has committed with another rack, or followed another datacenter. A new disk can begin a
+    log alone, which shows nothing about its keys."""
+    if replica.copy.ballot.log_id and len(replica.shard.members) > 1:
+        return True
+    if had_log(replica.copy.origins):
+        return True
+    entries = map(entry_of, replica.copy.log.read(replica.copy.log.last, 0))
+    return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
+
+
+def _has_only_later_writes(replica: Replica, switched_us: int) -> bool:
+    """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
+    while it reaches no peer."""
+    copy, first = replica.copy, next((page[0] for page in replica.copy.log.pages(0)), None)
+    if first is not None and not first.clock:  # with one datacenter, only an isolated leader writes alone
+        return copy.log.position_at(copy.log.last) == START and copy.contents is not Contents.UNKNOWN
+    if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:
+        return False
+    began_us = min(first.clock, copy.ballot.log_id or first.clock)
+    return began_us > switched_us > 0 and any(0 < origin < RESET for origin in copy.origins)
+
+
+def _mark_missed(disks: Iterable[Disk]) -> None:
+    """Give that ballot to the replicas that have none. Raise OSError."""
+    for disk in disks:
+        if disk.load("ballot") is None:
+            disk.save("ballot", missed_ballot(), sync=True)
+
+
+def note_restored_map(disk_of: Callable[[str], Disk], former: Iterable[str], shards: Iterable[Shard]) -> None:
+    """Mark the shards as missed if an operator has put a newer map beside the logs of former shards. A log that never
+    had an entry shows nothing about the keys, which may be those of another application."""
+    try:
+        if any(unsealed(disk_of(name).load("terms")) for name in former):
+            _mark_missed(disk for shard in shards if (disk := disk_of(shard.name)).load("terms") is None)
+    except OSError as failure:
+        log.error("the files of the restored map's shards cannot be written: %s; fix that and restart", failure)
