@@ -4,7 +4,7 @@
                             |      too slow       |
                             +--------abort--------+-------------> no change, in the same generation
 
-Each arrow makes a map with the next version, on which the nodes agree (agreement.py). Version 0 is no stored map: it
+Each arrow makes a map with a higher version, on which the nodes agree (agreement.py). Version 0 is no stored map: it
 stands for the nodes of the configuration or of gossip.
 
 A cluster without replicas runs no log, and a copy needs one. So its first change begins with a switch to the same
@@ -13,11 +13,13 @@ nodes, which starts the log.
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
-from typing import Any, NamedTuple, Self
+from typing import Any, Final, NamedTuple, Self
 
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.replication.log.shards import Shard, has_replicas, member_of, shards_of
 from dynomite_mp.replication.moves.ranges import Ranges, union
+
+FENCE_VERSIONS: Final = 1000
 
 
 class MapNode(NamedTuple):
@@ -158,9 +160,15 @@ class ClusterMap(MapFields):
         version = self.version + 1
         return ClusterMap(self.cluster, version, generation, nodes, rate=self.rate, switched_us=self.switched_us)
 
-    def recovered(self, dead: Iterable[str]) -> "ClusterMap":
-        """Abort the change if it has not switched. An earlier decision holds until its node returns."""
-        return self.aborted()._replace(dead=tuple(sorted({*dead, *self.dead, *self.lost})))
+    def recovered(self, dead: Iterable[str], heard: Iterable[str] = ()) -> "ClusterMap":
+        """Abort the change if it has not switched. An earlier decision holds until its node returns.
+
+        The others may be restored copies, so the dead nodes may have later maps. Skipping versions fences those. That
+        needs all others to be `heard` on this map, because a node that is not dead must not lose a later map.
+        """
+        after = self.aborted()._replace(dead=tuple(sorted({*dead, *self.dead, *self.lost})))
+        fences = self.target and {*after.dead, *heard}.issuperset(self.participants)
+        return after._replace(version=self.version + FENCE_VERSIONS) if fences else after
 
     def returned(self, one: str) -> "ClusterMap":
         """End the decision about a node. Otherwise a restored node would apply it when that node is absent again."""

@@ -481,7 +481,7 @@ class Mover:
     def _wanted(self) -> ClusterMap | None:
         current = self.map
         if self._dead and self.is_member:
-            return current.recovered(self._dead)
+            return current.recovered(self._dead, self.reports)
         if self._ordered is None and self.id in current.dead and self.reports.get(self.id, Report()).is_serving:
             return current.returned(self.id)
         if self._ordered is not None or not current.target or not self.is_member:

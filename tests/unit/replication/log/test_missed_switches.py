@@ -347,3 +347,34 @@ def test_a_node_that_is_restored_from_before_its_first_log_takes_the_newer_keys(
     heal()
     assert settle(world) == {b"changed": b"new"}
     assert (b"unlogged" in world.saved, bool(world.saved)) == (not is_paused, not is_paused)
+
+
+@pytest.mark.parametrize("state", ["copying", "paused"])
+@pytest.mark.parametrize("loses_member", [False, True], ids=["the new node", "also a member"])
+def test_a_lost_node_that_knows_the_switch_follows_the_abort_of_restored_voters(state, loses_member):
+    world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
+    world.start()
+    first, second = world.members
+    write(first, "SET before v")
+    settle(world)
+    world.change(add=[("dc3", "r0")])
+    version = 1 + (state == "paused")
+    assert world.run(10, lambda: first.mover.map.version == second.mover.map.version == version, every_us=0)
+    copies = copy_of(first) | ({} if loses_member else copy_of(second))
+    settle(world)
+    lost = [one for one in world.members if one not in copies]
+    write(first, "SET given_up v")
+    settle(world)
+    for name in ("dc1", "dc2", "dc3"):
+        stop(world, name)
+    start(copies, copies, with_position=True)
+    world.run(5)
+    first.happen(first.life, first.wake_mover, lambda: first.mover.declare_lost([one.stored.id for one in lost]))
+    assert world.run(10, lambda: first.stored.map.dead)
+    world.run(5)
+    write(first, "SET after v")
+    start(lost)
+    assert world.run(10, lambda: len({one.stored.map for one in world.machines.values()}) == 1)
+    assert world.members == [first, second]
+    keys = settle(world)
+    assert keys.keys() - {b"given_up"} == {b"before", b"after"}
