@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import hiredis
+
 from dynomite_mp.datastore.interface import StoreOptions
 from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, Write
 from dynomite_mp.replication.log.ports import Limits
@@ -20,6 +22,9 @@ class Rules:
         return write[KIND] == OVERWRITE
 
     replaces = is_whole
+
+    def deletion(self, key: bytes) -> Write:
+        return OVERWRITE, 0, (key,), hiredis.pack_command((b"DEL", key)), b"", 0
 
     def outlives_flush(self, key: bytes) -> bool:
         return False

@@ -4,8 +4,9 @@ import pytest
 
 from dynomite_mp.protocol.log.messages import CatchingUp
 from dynomite_mp.replication.datacenters.origins import UNNAMED_SEQ
+from tests.sim.log.caches import cache_world
 from tests.sim.log.datacenters import datacenters, settled
-from tests.sim.log.runs import ask
+from tests.sim.log.runs import ask, settle
 from tests.sim.log.scripts import delay_overwrites, stored
 from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader, overflow, write
 
@@ -89,3 +90,30 @@ def test_a_set_is_set_aside_if_a_catch_up_hides_its_order(has_table):
     assert [key for key in keys if key in set_aside_in(world)] == keys[has_table:-1]
     assert stored(other, "quiet") == (b"10" if has_table else b"old")
     assert (stored(other, "deleted"), stored(other, "replaced")) == (None, b"new")
+
+
+def test_a_cache_keeps_no_item_whose_order_a_copy_of_all_keys_hides():
+    world = cache_world(0, 3, log_bytes=SHORT_LOG.log_bytes, recent_bytes=SHORT_LOG.recent_bytes)
+    world.start()
+    settle(world)
+    *own, other = world.machines.values()
+    (replica,) = own[0].node.replicas.values()
+    one, follower, _ = sorted(own, key=lambda machine: machine.member != replica.leader)
+    write(one, "SET quiet old", "SET deleted old")
+    settle(world)
+    heal = isolate(other)
+    delay_overwrites(follower)
+    assert [ask(follower, "SET", key, "late") for key in ("quiet", "deleted")] == [b"OK"] * 2
+    world.run(0.1)
+    follower.kill()
+    del follower.send
+    write(other, "DEL deleted")
+    overflow(other)
+    leader(other)._copy.log.changes.reset(0)
+    heal()
+    assert world.run(10, lambda: not stored(one, "deleted"))
+    world.run(1)
+    follower.start()
+    world.run(3)
+    settle(world)
+    assert {stored(machine, key) for machine in world.machines.values() for key in ("quiet", "deleted")} == {None}
