@@ -116,8 +116,8 @@ class CatchUp:
 
     @property
     def fills(self) -> bool:
-        """Whether a full sync runs or is expected, and can end without a commit. The first one gives a log its id."""
-        is_due = self._round.mode is Mode.FILLS if self._round else self.is_filling and self._is_undecided
+        """Whether a full sync runs or may soon, and can end without a commit. The first commit gives a log its id."""
+        is_due = self._round.mode is Mode.FILLS if self._round else self._is_undecided and self._is_early
         return is_due and bool(self._copy.ballot.log_id)
 
     def holds(self, origin: int, number: int) -> bool:

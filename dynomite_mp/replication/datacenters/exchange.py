@@ -61,6 +61,7 @@ from dynomite_mp.replication.datacenters.receiver_forks import ReceiverForks
 from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes, wanted
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
+from dynomite_mp.replication.datacenters.undelivered import UndeliveredWrites
 from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -100,6 +101,8 @@ class Peering:
         self._begins_with = self._last_page = 0  # entries
         self.is_behind = len(shard.members) == 1 or (self._is_cache and not copy.has_position)
         self._missed, self._may_miss_writes = MissedWrites(copy, self.catch_up, self.shippers), False
+        is_exempt = env.limits.is_cache and not self._is_cache
+        self._undelivered = UndeliveredWrites(copy, positions, self.catch_up, is_exempt=is_exempt)
 
     @property
     def origin(self) -> int:
@@ -197,6 +200,7 @@ class Peering:
                 self.flushes.hear(shipper.status.origins, shipper.status.origins)
                 self._find_forks(shipper.status, is_new=(shipper.target, shipper.incarnation) != known)
         self.catch_up.reconsider()
+        self._undelivered.check(self.shippers)
         self._check_missed_writes()
         if before != self._standing:
             self._env.has_update = True

@@ -42,6 +42,8 @@ class OldKeys:
         self._part = {PART: 1} if copy.remains is Remains.PART else {}
         # At a cluster's first start, the other datacenters may not be running yet.
         self.may_be_first = self._held == UNKNOWN and not has_generation
+        self.last_write = 0 if self._held == UNKNOWN else self._held.get(HELD, 0)
+        """The number of the former log's last write, if the leader has lost its position."""
 
     def origins(self) -> Job[dict[int, int]]:
         """Return the origins that account for the keys of a leader that has lost its position."""

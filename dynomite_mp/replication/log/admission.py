@@ -1,7 +1,8 @@
 """Which replica of a shard may sync. A sync takes a replica's position, so a leader admits one at a time.
 
-A leader that is being filled from another datacenter, or that expects to be, admits only empty replicas. A sync would
-delete the keys that the leader does not have yet.
+A leader that is being filled from another datacenter admits only empty replicas. A sync would delete the keys that the
+leader does not have yet. The same holds while an empty leader waits to hear the other datacenters. It must not hold
+longer without a source, because those datacenters may wait for this leader's first commit.
 """
 
 from collections.abc import Mapping

@@ -28,6 +28,7 @@ SEEDS = {
     "a trimmed log has lost its terms": 1000,
     "all voters are restored to the pause while the new node is away": 3063,
     "an empty leader is elected before it hears the source of its fill": 4739,
+    "two empty datacenters wait for each other, and one has a partly synced follower": 2169,
 }
 
 
