@@ -25,7 +25,8 @@ class UndeliveredWrites:
 
     def check(self, shippers: Sequence[Shipper]) -> None:
         """Decide once each remote shard has been heard or is absent. One datacenter with all writes is enough."""
-        if not self._last_write or not all(one.status or self._catch_up.is_absent(one.remote.place) for one in shippers):
+        is_absent = self._catch_up.is_absent
+        if not (self._last_write and all(one.status or is_absent(one.remote.place) for one in shippers)):
             return
         place, since = self._positions.place, {self._positions.origin}
         reached: dict[str, list[int]] = {}
