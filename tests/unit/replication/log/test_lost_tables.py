@@ -19,7 +19,7 @@ def test_a_later_catch_up_does_not_hide_that_a_fill_has_lost_its_marks():
     settled(world)
     world.delay_us = 80_000
     FAULTS["new_machine"](world, new)()
-    assert world.run(3, lambda: leader(new) and leader(new).exchange.catch_up.fills)
+    assert world.run(3, lambda: leader(new) and leader(new).exchange.catch_up.holds_entries)
     world.run(0.07)
     world.stall([writer.member], [new.member], 1.5)
     for number in range(100):
