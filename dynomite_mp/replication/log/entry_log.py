@@ -2,7 +2,8 @@
 
 Invariants:
 - log matching: two logs that have an entry with the same term, epoch id and sequence number are equal up to it;
-- unless the disk is full, an entry that somebody needs leaves the log only when the table of changed keys has its keys.
+- an entry that somebody needs leaves the log only when the table of changed keys has its keys. The exception is a full
+  disk without other datacenters, where a missing key costs only a full sync.
 """
 
 import logging
@@ -326,10 +327,17 @@ class EntryLog:
             self._records.trim(self._first_with_room, 0, UNLIMITED)
             self._first_with_room = 0
 
-    def make_room(self, keep_from: int, most_bytes: int) -> None:
-        """Remove the entries that have no room on a full disk, where the table cannot take their keys."""
-        if self.detached is None and not self.is_pinned:
-            self._records.trim(min(keep_from, self._records.first_within(most_bytes)), 0, UNLIMITED)
+    def make_room(self, keep_from: int, most_bytes: int, *, keeps_keys: bool = False) -> None:
+        """Remove entries that have no room on a full disk. `keeps_keys`: each call removes only a few, whose keys it
+        has put into the table. It raises OSError if the table has no room either."""
+        if self.detached is not None or self.is_pinned:
+            return
+        first = min(keep_from, self._records.first_within(most_bytes))
+        if keeps_keys and not any(self.index(first - 1) for _ in range(INDEXED_READS_MOST)):
+            first = self.changes.span.through + 1
+        self._records.trim(first, 0, UNLIMITED)
+        if not keeps_keys and self.changes.span.through < self.first - 1:
+            self.changes.reset(0)
 
     # ---- the table of changed keys
 

@@ -324,7 +324,7 @@ class Replica(Jobs):
         with suppress(OSError):  # a disk that refuses even this does not take the datastore's expiries either
             self.copy.note_unstored_clock(max(self._env.wall_ms(), self._env.stepped_back_from_ms))
         with suppress(OSError):  # it is reported already
-            self.copy.log.make_room(self.copy.commit + 1, self._env.limits.log_bytes)
+            self.copy.log.make_room(self.copy.commit + 1, self._env.limits.log_bytes, keeps_keys=bool(self._env.remote))
 
     def _close(self, trouble: str) -> None:
         """Give up the role and the running job. What the datastore holds is read anew before anything else is done."""

@@ -350,7 +350,8 @@ class LocalSteps:
         if self._old_writes is None and (former := self.former_shards(cluster_map, stored.id)):
             if not self._is_free or any(replica.shard.name in former for replica in self._replicas):
                 return None
-            self._old_writes = OldWrites(self._host, cluster_map, stored.id, former, Sender(self._limits, self._send))
+            sender, is_cache = Sender(self._limits, self._send), self._limits.is_cache
+            self._old_writes = OldWrites(self._host, cluster_map, stored.id, former, sender, is_cache=is_cache)
         writes = self._old_writes
         if writes is not None and stored.old_writes is OldWritesStep.COLLECT:
             return collect(writes) if self._is_free else None

@@ -20,7 +20,8 @@ Invariants:
 - no deadline that was replaced in time deletes a key. A renewal brings no key back, because a client may have deleted
   that key before the switch. So a renewed value is set aside if a former deadline has passed;
 - the value of a key is set aside if a write behind the copy has a time from before the switch, as with a slow clock;
-- all values are set aside if there is no log, or neither it nor the table of changed keys reaches back to the switch;
+- all values are set aside if neither the log nor the table of changed keys reaches back to the switch, and in the
+  cases of SAVES_VALUES;
 - all nodes of a datacenter choose the same receiver, and give an entry the same origin and number. So an entry that
   several replicas have is merged once;
 - values have another source than writes, so the leader orders them by time. A replica whose log has dropped a write
@@ -81,8 +82,8 @@ log = logging.getLogger("dynomite_mp.io")
 
 PAGE_BYTES: Final = 128 << 10
 ROWS_AT_ONCE: Final = 100
-UNLOGGED: Final = "unlogged"
-"""A former shard has a file of this name if the node has served it without a log."""
+SAVES_VALUES: Final = "saves-values"
+"""A former shard has a file of this name if it had no log, or if the cluster has undone the switch to it."""
 
 
 class Part(NamedTuple):
@@ -174,19 +175,23 @@ def _records_in(records: Records) -> Iterator[list[bytes]]:
 class OldWrites:
     """`former` are the names of the shards whose files the node has from the old generation. `me` is its id."""
 
-    def __init__(self, host: MoveHost, cluster_map: ClusterMap, me: str, former: Sequence[str], sender: Sender) -> None:
+    def __init__(
+        self, host: MoveHost, cluster_map: ClusterMap, me: str, former: Sequence[str], sender: Sender, *, is_cache: bool
+    ) -> None:
         node = cluster_map.layout.nodes.get(me)
         self.sender = sender
+        self._is_cache = is_cache
         self._host = host
         self._map = cluster_map
         self._datacenter = node.dc if node else ""
         self._former = former
-        has_receiver = node is not None and len(cluster_map.layout.shards) > 1
+        self._saves_values = any(host.disk(name).load(SAVES_VALUES) for name in former)
+        has_receiver = node is not None and len(cluster_map.layout.shards) > 1 and not self._saves_values
         self._merges = has_receiver and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
         self._store = host.datastore(min(former), EVERYTHING)
         self._keys = WrittenKeys(self._store, cluster_map.switched_us)
-        self._has_position = self._has_gap = self._has_merged = False
+        self._has_position, self._has_gap, self._has_merged = False, self._saves_values, False
         self._outbox_after_us = cluster_map.switched_us
         self._copied: dict[str, int] = {}  # by former shard: see `_last_copied`
         self._flushed_us = 0  # the time of the last flush in the file
@@ -200,11 +205,11 @@ class OldWrites:
     def collect(self) -> Job[None]:
         self._has_position = yield from self._open()
         self._file.reset(0)
-        for name in self._former:
+        for name in () if self._saves_values else self._former:
             yield from self._collect_log(name)
         if self._has_gap or self._has_merged or self._keys.whole or self._file.last:
             yield from self._forget_prepared()
-        if self._has_gap:
+        if self._has_gap and not (self._saves_values and self._is_cache):
             yield from self._set_aside_all()
         written = self._keys
         yield from self._save({key: at for key, at in written.whole.items() if self._survives(key, at)}, Content.VALUES)
@@ -214,7 +219,7 @@ class OldWrites:
             yield from self._save(renewed, Content.RENEWED)
             yield from self._save(others, Content.RESULTS)
             yield from self._set_aside_values(sorted(written.undated.union(written.received)))
-        for name in self._former:
+        for name in () if self._saves_values and self._is_cache else self._former:
             yield from self._collect_outbox(name)
 
     def _collect_outbox(self, name: str) -> Job[None]:
@@ -265,10 +270,10 @@ class OldWrites:
 
     def _forget_prepared(self) -> Job[None]:
         """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
-        its keys have changed since."""
+        its keys have changed since. After an undone switch, that holds for every position of the present shards."""
         records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
         names = (shard.name for shard in self._map.layout.shards.get(self._datacenter, ()))
-        if prepared := [name for name in names if (record := records.get(name)) and record.seq == 1]:
+        if prepared := [name for name in names if (own := records.get(name)) and (own.seq == 1 or self._saves_values)]:
             yield self._host.forget(prepared)
 
     def _add_blind(self, blind: Operation) -> None:
@@ -314,7 +319,7 @@ class OldWrites:
                 own = self._keys.lifetimes_in(entry, lifetimes)
                 self._add(origin, entry.clock, entry.operations, entry.present, after_us, own)
             yield from self._store.pause()
-        self._has_gap |= last_elected < entries.acknowledged_after or bool(self._host.disk(name).load(UNLOGGED))
+        self._has_gap |= last_elected < entries.acknowledged_after
         if self._merges and entries.acknowledged_after:
             self._has_gap |= first_named_clock(entries, entries.acknowledged_after) > switched_us
             self._has_gap |= copied < entries.acknowledged_after

@@ -5,7 +5,7 @@ them.
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from dynomite_mp.protocol.log.entries import RESET, START, entry_of
@@ -17,7 +17,7 @@ from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
-from dynomite_mp.replication.moves.missed_switch import UNLOGGED
+from dynomite_mp.replication.moves.missed_switch import SAVES_VALUES
 from dynomite_mp.replication.moves.next_logs import last_clock, missed_ballot
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
 
@@ -38,6 +38,8 @@ def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: st
     """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
     may have acknowledged writes since the switch that are to be saved. Raise OSError."""
     before, replicas = stored.map, list(host.log.replicas.values()) if host.log is not None else []
+    if before is not None and after.generation < before.generation:
+        return _note_undone_switch(host, before.layout.shards_at(stored.id), after.layout.shards_at(me))
     unlogged = before.layout.shards_at(stored.id) if before is not None and not before.layout.has_log else []
     is_of_cluster = before is not None or any(map(_has_met_others, replicas))
     is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
@@ -53,9 +55,24 @@ def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: st
     has_no_receiver = not disks or len(after.layout.shards) == 1
     if not (has_missed and after.switched_us) or (is_cache and (unlogged or has_no_receiver)):
         return False
-    for shard in unlogged:
-        host.disk(shard.name).save(UNLOGGED, b"1", sync=True)
+    _mark_values(host, unlogged)
     return True
+
+
+def _note_undone_switch(host: MoveHost, former: Sequence[Shard], shards: Sequence[Shard]) -> bool:
+    """Handle the abort of a change that this node has seen switch; see ClusterMap.recovered. Its keys have changed
+    since any log that it still has of those shards. A node that is no member any more keeps its keys."""
+    if not shards:
+        return False
+    host.remove_files(sorted({shard.name for shard in shards}.intersection(host.shards_on_disk())))
+    _mark_missed(host.disk(shard.name) for shard in shards)
+    _mark_values(host, former)
+    return True
+
+
+def _mark_values(host: MoveHost, shards: Iterable[Shard]) -> None:
+    for shard in shards:
+        host.disk(shard.name).save(SAVES_VALUES, b"1", sync=True)
 
 
 def _has_met_others(replica: Replica) -> bool:

@@ -82,6 +82,7 @@ class MemoryRecords:
 
 class MemoryChanges:
     def __init__(self):
+        self.is_full = False
         self.reset(0)
 
     @property
@@ -89,6 +90,8 @@ class MemoryChanges:
         return sum(len(key) + 16 for key in self.rows)
 
     def add(self, through, rows):
+        if self.is_full:
+            raise _no_space()
         self.rows |= rows
         self.span = self.span[0], through
 
@@ -112,7 +115,7 @@ class MemoryDisk:
 
     def fill(self, room_bytes):
         """No record fits, and no file above `room_bytes`: a real disk often has room for a small one. None ends it."""
-        self._room_bytes = room_bytes
+        self._room_bytes, self.table.is_full = room_bytes, room_bytes == 0
         for records in self.logs.values():
             records.is_full = room_bytes is not None
 

@@ -1,8 +1,8 @@
 """The table of changed keys of one shard: an SQLite file that exists only while the log has overflowed, or while
 another replica or datacenter gets the changed keys.
 
-The table only saves work. So it is never synced, and it is deleted after a power failure or when a row fails its
-checksum. A replica that would have needed it then gets a full sync.
+The table is never synced, so it is deleted after a power failure or when a row fails its checksum. A replica that
+would have needed it then gets a full sync. A full disk only refuses the new rows.
 
 Invariant: a read finds every row that was added, or it finds the damage. SQLite has no checksums for the structure of
 its pages, where one wrong bit hides rows. So each row names the following key, and thus proves that none is between.
@@ -11,7 +11,7 @@ its pages, where one wrong bit hides rows. So each row names the following key, 
 import errno
 import logging
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
@@ -45,10 +45,11 @@ KEY, FOLLOWING, CHANGE = range(3)
 
 
 class ChangedKeysFile:
-    """See replication.log.ports.Changes."""
+    """See replication.log.ports.Changes. `on_full` may free space, and returns whether it has."""
 
-    def __init__(self, path: Path, *, has_crashed: bool) -> None:
+    def __init__(self, path: Path, *, has_crashed: bool, on_full: Callable[[OSError], bool] = lambda _: False) -> None:
         self._path = path
+        self._on_full = on_full
         self._connection: sqlite3.Connection | None = None
         self._found: dict[bytes, Row] = {}  # since the last change; a key is read several times before it is added
         self.span = 0, 0
@@ -78,18 +79,30 @@ class ChangedKeysFile:
         try:
             yield
         except (sqlite3.Error, UnicodeDecodeError) as problem:  # SQLite's message can quote the damaged schema
-            self.reset(0)
+            after, through = self.span
             if getattr(problem, "sqlite_errorcode", 0) == sqlite3.SQLITE_FULL:
+                if after == through:  # a new file may be incomplete
+                    self.reset(through)
                 raise OSError(errno.ENOSPC, str(problem)) from problem
+            self.reset(0)
             log.error("%s is damaged, and is deleted: %s", self._path, problem)
 
     def add(self, through: int, rows: Mapping[bytes, Change]) -> None:
-        with self._checked(), self._open() as connection:
-            connection.execute(BEGIN)
-            connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
-            self._found.clear()
-            after, _ = self.span
-            connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, after, through))
+        try:
+            self._add(through, rows)
+        except OSError as failure:
+            if not self._on_full(failure):
+                raise
+            self._add(through, rows)
+
+    def _add(self, through: int, rows: Mapping[bytes, Change]) -> None:
+        after, _ = self.span
+        with self._checked():
+            with self._open() as connection:
+                connection.execute(BEGIN)
+                connection.executemany(STORE, [_summed(*row) for row in self._linked(rows)])
+                self._found.clear()
+                connection.execute("INSERT OR REPLACE INTO span VALUES (?, ?, ?, ?)", _summed(0, after, through))
             self.span = after, through
 
     def reset(self, seq: int) -> None:

@@ -113,7 +113,8 @@ class ShardFiles:
 
     def changes(self) -> ChangedKeysFile:
         if self._changes is None:
-            self._changes = ChangedKeysFile(self._directory / "changes", has_crashed=self._has_crashed or self.is_copy)
+            path, has_crashed = self._directory / "changes", self._has_crashed or self.is_copy
+            self._changes = ChangedKeysFile(path, has_crashed=has_crashed, on_full=self._spare.spend)
         return self._changes
 
     def scratch(self) -> ScratchFile:

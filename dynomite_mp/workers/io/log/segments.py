@@ -127,8 +127,12 @@ class SpareSpace:
 
     def reserve(self) -> None:
         self._first()
-        with self._path.open("ab") as file:
-            os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
+        try:
+            with self._path.open("ab") as file:
+                os.posix_fallocate(file.fileno(), 0, SPARE_BYTES)
+        except OSError:  # a part of the space may be allocated, and the table of changed keys needs it
+            self._path.unlink(missing_ok=True)
+            raise
         self.is_reserved = True
 
     def spend(self, failure: OSError) -> bool:

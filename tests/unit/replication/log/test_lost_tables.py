@@ -6,7 +6,7 @@ from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.merger import WHOLE
 from dynomite_mp.replication.log.entry_log import UNLIMITED
-from tests.sim.log.datacenters import settled
+from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.runs import FAULTS, send, started
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import SHORT_LOG, isolate, leader, overflow, write
@@ -210,3 +210,27 @@ def test_a_key_stays_exact_if_only_the_other_side_has_lost_its_table(before, tex
     del leader(writer).exchange.shippers[0].ship
     settled(world)
     assert [(stored(one, "k"), b"k" in one.store.keys.expiries) for one in (writer, other)] == [expected] * 2
+
+
+@pytest.mark.parametrize("room_bytes", [0, 1000], ids=["the table has no room", "it has room"])
+def test_full_disks_during_an_outage_cost_no_write(room_bytes, monkeypatch):
+    world, one, other = datacenters()
+    write(one, "SET deleted:dc1 v", "SET deleted:dc2 v")
+    settled(world)
+    heal = isolate(other)
+    for machine in one, other:
+        write(machine, f"INCR {machine.datacenter}", f"DEL deleted:{machine.datacenter}", *["SET filler v"] * 20)
+        (disk,), log = machine.disks.values(), leader(machine)._copy.log
+        first = log.first
+        with monkeypatch.context() as patch:  # as in the real files, a full disk lowers the log's limit
+            patch.setattr(disk.records("entries"), "first_within", lambda _, log=log: log.last)
+            disk.fill(room_bytes)
+            send(machine, (b"SET", b"filler", b"v"), "DC_QUORUM", lambda *_: None)
+            world.run(2)
+            assert (log.first > first) == bool(room_bytes)
+        disk.fill(None)
+        world.run(3)
+    heal()
+    settled(world)
+    for machine in one, other:
+        assert [stored(machine, key) for key in ("dc1", "dc2", "deleted:dc1", "deleted:dc2")] == [b"1"] * 2 + [None] * 2

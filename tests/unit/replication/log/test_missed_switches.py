@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.cluster_map import MapNode
+from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.moves import MovingWorld
@@ -350,8 +351,11 @@ def test_a_node_that_is_restored_from_before_its_first_log_takes_the_newer_keys(
 
 
 @pytest.mark.parametrize("state", ["copying", "paused"])
-@pytest.mark.parametrize("loses_member", [False, True], ids=["the new node", "also a member"])
-def test_a_lost_node_that_knows_the_switch_follows_the_abort_of_restored_voters(state, loses_member):
+@pytest.mark.parametrize("lost_ones", ["the new node", "a member", "a member with its old log"])
+def test_a_lost_node_that_knows_the_switch_follows_the_abort_of_restored_voters(state, lost_ones, monkeypatch):
+    loses_member = lost_ones != "the new node"
+    if "old log" in lost_ones:
+        monkeypatch.setattr(LocalSteps, "_clean", lambda *_: None)
     world = MovingWorld(1, 1, remote=[(1, 1)], delay_ms=10)
     world.start()
     first, second = world.members
@@ -361,10 +365,11 @@ def test_a_lost_node_that_knows_the_switch_follows_the_abort_of_restored_voters(
     version = 1 + (state == "paused")
     assert world.run(10, lambda: first.mover.map.version == second.mover.map.version == version, every_us=0)
     copies = copy_of(first) | ({} if loses_member else copy_of(second))
-    settle(world)
+    world.run(3)
     lost = [one for one in world.members if one not in copies]
-    write(first, "SET given_up v")
-    settle(world)
+    write(first, "SET given_up v", "DEL before")
+    world.run(2)
+    monkeypatch.undo()
     for name in ("dc1", "dc2", "dc3"):
         stop(world, name)
     start(copies, copies, with_position=True)
@@ -376,5 +381,5 @@ def test_a_lost_node_that_knows_the_switch_follows_the_abort_of_restored_voters(
     start(lost)
     assert world.run(10, lambda: len({one.stored.map for one in world.machines.values()}) == 1)
     assert world.members == [first, second]
-    keys = settle(world)
-    assert keys.keys() - {b"given_up"} == {b"before", b"after"}
+    assert settle(world).keys() == {b"before", b"after"}
+    assert world.saved == ({b"given_up"} if loses_member else set())

@@ -379,6 +379,24 @@ def test_the_entry_that_meets_a_full_disk_is_logged_and_the_next_one_finds_no_ro
     shard.close()
 
 
+@pytest.mark.parametrize("has_spare", [False, True])
+def test_a_full_disk_costs_the_table_no_row(tmp_path, has_spare):
+    shard, rows = ShardFiles(tmp_path), {b"%d" % number * 50: Change(2, 2) for number in range(500)}
+    table = shard.changes()
+    table.add(1, {b"first": Change(1, 1)})
+    if has_spare:
+        shard.records("entries").append(())
+    table._connection.execute("PRAGMA max_page_count = 1")
+    with pytest.raises(OSError, match="full"):
+        table.add(2, rows)
+    assert (table.span, table.get([b"first", *rows])) == ((0, 1), {b"first": Change(1, 1)})
+    assert not (tmp_path / "spare").exists()
+    table._connection.execute("PRAGMA max_page_count = 1000")
+    table.add(2, rows)
+    assert table.span == (0, 2) and len(table.page(b"", 1000)) == 501
+    shard.close()
+
+
 @pytest.mark.parametrize("bit", range(32))
 def test_a_flipped_bit_in_a_length_costs_no_record(reopen, tmp_path, bit):
     content = bytearray(segments(tmp_path)[-1].read_bytes())
