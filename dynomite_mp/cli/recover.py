@@ -73,7 +73,7 @@ def recover(
         verb, nodes = ("lost", ",".join(lost)) if lost else ("elect", elect or "")
         path = f"{verb}/{quote(nodes, safe=',:')}"
         named = set(request(contact, "GET", f"/recover/check/{path}")["nodes"])
-        step = f"give up the writes that only {nodes} has" if lost else f"continue with the keys of {nodes}"
+        step = f"give up the writes that are only at {nodes}" if lost else f"continue with the keys of {nodes}"
         _confirm_losses(contact, f"--{verb}", named, f"{step} in {name}", is_agreed=yes)
         request(contact, "POST", f"/recover/{path}")
         _await(contact, wait_s, lambda state: _has_taken(state, verb, named))

@@ -73,7 +73,7 @@ class LocalSteps:
         self._old_writes: OldWrites | None = None
         self._failures = 0
         self._trouble = ""
-        self._now_ms = self._next_ms = self._exchange_ms = 0.0
+        self._now_ms = self._next_ms = self._exchange_ms = self._connects_ms = 0.0
         self._noted_ms = 0  # the clock's last stored reading
         self._connection = 0  # of the log, when its datastore was last checked for leftovers
         self._cleaning: tuple[Datastore, int] | None = None  # with the cursor
@@ -119,6 +119,7 @@ class LocalSteps:
         if not self._takes_part or before.next_generation != after.next_generation:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
             self._job, self._is_connected = None, False
+            self._connects_ms = self._host.monotonic_us() / 1000 + self._limits.silence_ms
             self._host.connect(False)
 
     def declare_lost(self, cluster_map: ClusterMap) -> None:
@@ -457,7 +458,7 @@ class LocalSteps:
     def _store_trouble(self) -> str:
         if self._job is not None and self._now_ms > self._exchange_ms + 2 * self._limits.silence_ms:
             return "its datastore does not answer"
-        return "" if self._is_connected else "its datastore is not connected"
+        return "" if self._is_connected or self._now_ms < self._connects_ms else "its datastore is not connected"
 
     def _positions(self, cluster_map: ClusterMap, intake: Intake) -> list[tuple[str, Position]] | None:
         lost = [cluster_map.layout.members[one] for one in cluster_map.lost]

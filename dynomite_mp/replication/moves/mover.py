@@ -45,7 +45,7 @@ from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode, descr
 from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
-from dynomite_mp.replication.moves.pauses import are_prepared, pause_obstacles
+from dynomite_mp.replication.moves.pauses import next_map, pause_obstacles, unheard
 from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of, unknown_racks
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
@@ -57,7 +57,6 @@ PAUSED_TICK_MS, WORKING_TICK_MS, WAITING_TICK_MS, IDLE_TICK_MS = 2, 10, 50, 1000
 IDLE_REPORT_MS: Final = 5000
 OUTSIDER_MS: Final = 4 * IDLE_TICK_MS  # so long a node that is no member is listed after its last report
 PAUSE_SILENCES: Final = 2  # the longest pause, and the time after which a node counts as absent
-AGAIN_MS, AGAIN_MOST_MS = 1000, 30_000  # between two pauses; it doubles
 OF_COPIES: Final = (Pull, Pulled, Declined, PulledPart, PartReceipt, Unmerged, Merged)
 
 
@@ -215,6 +214,10 @@ class Mover:
         """Return why nodes hold up the current pause, by id."""
         heard = {one: report if self.hears(one) else None for one, report in self._participants_reports().items()}
         return pause_obstacles(heard)
+
+    @property
+    def _is_driver(self) -> bool:
+        return next(filter(self.hears, self.map.voters), "") == self.id
 
     @property
     def _patience_ms(self) -> float:
@@ -446,6 +449,8 @@ class Mover:
         report = self.steps.report(self._participants_reports(), was_removed=self.was_removed)
         if not self.map.version:  # the state of its replicas would cause reports that nobody needs
             report = Report(rings=self._rings, is_pinned=bool(self.store.stored.pinned))
+        elif self.map.target and not (self.map.is_paused or report.waits_for) and self._is_driver:
+            report = report._replace(waits_for=unheard(self.map, self.unreachable))
         if self.id in self.map.participants:
             self.reports[self.id] = report
         return report
@@ -486,15 +491,8 @@ class Mover:
             return current.returned(self.id)
         if self._ordered is not None or not current.target or not self.is_member:
             return self._ordered
-        is_driver = next(filter(self.hears, current.voters)) == self.id
-        reports, waited_ms = self._participants_reports(), self._now_ms - self._since_ms
-        are_heard = all(map(self.hears, reports))
-        if not current.is_paused:
-            is_due = not current.pauses or waited_ms > min(AGAIN_MS << min(current.pauses - 1, 8), AGAIN_MOST_MS)
-            is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
-            return current.paused() if is_driver and is_due and is_ready else None
-        if is_driver and are_prepared(reports):
-            return current.switched(max(self._host.wall_us(), *(one.clock_us for one in reports.values() if one)))
-        has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
-        is_over = (is_driver and has_failed) or waited_ms > self._patience_ms * (1 if is_driver else 1.5)
-        return current.resumed() if is_over else None
+        reports = self._participants_reports()
+        return next_map(
+            current, reports, self._host.wall_us, waited_ms=self._now_ms - self._since_ms,
+            patience_ms=self._patience_ms, is_driver=self._is_driver, are_heard=all(map(self.hears, reports)),
+        )  # fmt: skip

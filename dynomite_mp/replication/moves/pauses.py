@@ -1,10 +1,13 @@
-"""What the participants' reports say about a pause: how far it has come, and whom it waits for."""
+"""What the participants' reports say about a pause: when it begins and ends, and whom it waits for."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from dynomite_mp.protocol.log.entries import Position
 from dynomite_mp.protocol.log.moves import Report
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.next_logs import latest_homes
+
+AGAIN_MS, AGAIN_MOST_MS = 1000, 30_000  # between two pauses; it doubles
 
 
 def agreed_positions(reports: Mapping[str, Report | None]) -> dict[str, Position] | None:
@@ -45,3 +48,25 @@ def are_prepared(reports: Mapping[str, Report | None]) -> bool:
         return False
     homes = latest_homes(one.homes for one in prepared)
     return all(one.prepared_homes == homes for one in prepared)
+
+
+def unheard(cluster_map: ClusterMap, unreachable: Sequence[str]) -> str:
+    """Return why the driver begins no pause. Other nodes may hear the nodes that it does not."""
+    addresses = sorted(cluster_map.participants[one].address for one in unreachable)
+    return f"it must reach every node, and does not hear {', '.join(addresses[:3])}" if addresses else ""
+
+
+def next_map(
+    current: ClusterMap, reports: Mapping[str, Report | None], wall_us: Callable[[], int], *,
+    waited_ms: float, patience_ms: float, is_driver: bool, are_heard: bool,
+) -> ClusterMap | None:  # fmt: skip
+    """Return the map that begins or ends a pause, if a voter is to propose one now."""
+    if not current.is_paused:
+        is_due = not current.pauses or waited_ms > min(AGAIN_MS << min(current.pauses - 1, 8), AGAIN_MOST_MS)
+        is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
+        return current.paused() if is_driver and is_due and is_ready else None
+    if is_driver and are_prepared(reports):
+        return current.switched(max(wall_us(), *(one.clock_us for one in reports.values() if one)))
+    has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
+    is_over = (is_driver and has_failed) or waited_ms > patience_ms * (1 if is_driver else 1.5)
+    return current.resumed() if is_over else None

@@ -16,7 +16,7 @@ from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, layout_of
 from dynomite_mp.replication.moves.missed_switch import SAVES_VALUES
 from dynomite_mp.replication.moves.next_logs import last_clock, missed_ballot
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
@@ -40,8 +40,9 @@ def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: st
     before, replicas = stored.map, list(host.log.replicas.values()) if host.log is not None else []
     if before is not None and after.generation < before.generation:
         return _note_undone_switch(host, before.layout.shards_at(stored.id), after.layout.shards_at(me))
-    unlogged = before.layout.shards_at(stored.id) if before is not None and not before.layout.has_log else []
-    is_of_cluster = before is not None or any(map(_has_met_others, replicas))
+    former = before.layout if before is not None else layout_of(stored.pinned, 0) if stored.pinned else None
+    unlogged = former.shards_at(stored.id) if former is not None and not (former.has_log or replicas) else []
+    is_of_cluster = before is not None or bool(unlogged) or any(map(_has_met_others, replicas))
     is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
     has_served = unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
     if not (is_of_cluster and has_served):
@@ -53,7 +54,8 @@ def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: st
     was_paused &= last_clock(replicas) <= after.switched_us  # it may have learned of that late
     has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in replicas)
     has_no_receiver = not disks or len(after.layout.shards) == 1
-    if not (has_missed and after.switched_us) or (is_cache and (unlogged or has_no_receiver)):
+    has_switched = after.switched_us or (former and unlogged and former.members.keys() != after.layout.members.keys())
+    if not (has_missed and has_switched) or (is_cache and (unlogged or has_no_receiver)):
         return False
     _mark_values(host, unlogged)
     return True

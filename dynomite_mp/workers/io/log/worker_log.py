@@ -6,6 +6,8 @@ first io worker runs it; the others pass their requests to that one.
 
 import asyncio
 import json
+import logging
+import signal
 from collections.abc import Callable, Container, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -29,6 +31,8 @@ from dynomite_mp.workers.io.path.request_path import RequestPath
 from dynomite_mp.workers.links import disk_notices
 from dynomite_mp.workers.links.peer_link import PeerLink
 
+log = logging.getLogger("dynomite_mp.io")
+
 FORGET_S: Final = 2.0  # the node starts although its datastore does not answer
 
 
@@ -51,7 +55,7 @@ class WorkerLog:
         self._swapped: tuple[Topology, Sequence[PeerLink]] | None = None
         self._state = NodeState.NORMAL
         self._timeout_ms, self.keeps_strays = context.config.timeout, context.config.stray_script_keys
-        self.is_in_sync = self._is_suspended = False
+        self.is_in_sync = self._is_suspended = self._has_used_log = self._restarts = False
         self.is_wanted = True  # False if this node never runs the log
         self.preferred: Sequence[str] = ()  # see Limits
         self.current_keys: Container[bytes] = ()  # the same; only the first logs get them
@@ -75,6 +79,10 @@ class WorkerLog:
 
     def swap(self, path: RequestPath, topology: Topology, links: Sequence[PeerLink], *, has_prior_keys: bool) -> None:
         """To be called when the data path has the route table of that topology."""
+        if self._has_used_log and self.has_map and self._views.is_member and not has_replicas(topology):
+            self._restart()
+            return
+        self._has_used_log |= has_replicas(topology)
         if self._service is not None and not self._views.is_member:
             self.close()
             self._service = None
@@ -98,6 +106,13 @@ class WorkerLog:
             service.suspend(self._is_suspended)
             if not self.has_map:
                 self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
+
+    def _restart(self) -> None:
+        """A data path cannot leave the log. So this worker drains, and the supervisor starts another."""
+        if not self._restarts:
+            log.warning("the cluster has undone the change that started its log, so this worker restarts")
+            self._restarts = True
+            signal.raise_signal(signal.SIGTERM)
 
     def doubt_files(self) -> None:
         """Keep the replicas out of clean elections until they have caught up. Raise OSError."""
@@ -181,7 +196,8 @@ class WorkerLog:
     def report(self, bulletin: Bulletin) -> Bulletin:
         """Adds the log's rows. To be called once a second."""
         if self._service is None:
-            return bulletin
+            files = () if self._context.index else set_aside_rows(self._context.data_dir)
+            return replace(bulletin, recoveries=bulletin.recoveries + files)
         service = self._service
         homes = tuple(HomeRow(rule, ", ".join(sorted(names))) for rule, names in service.node.homes().items())
         shares_strays = self.keeps_strays and len(service.node.replicas) > 1

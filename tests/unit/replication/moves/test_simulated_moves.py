@@ -89,6 +89,18 @@ def test_clients_are_not_paused_until_the_future_peers_are_connected(monkeypatch
     assert world.run(30, world.is_settled), described(world)
 
 
+def test_every_node_shows_that_the_driver_does_not_hear_a_node():
+    world = MovingWorld(1, 3)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    driver, other, unheard = world.members
+    world.cut |= {(driver.name, unheard.name), (unheard.name, driver.name)}
+    world.change(add=[("dc1", "r0")])
+    world.run(8)
+    waits = {row["address"]: row["waits_for"] for row in status_of(other.mover)["nodes"]}
+    assert other.mover.map.target and waits[driver.address].endswith(f"does not hear {unheard.address}")
+
+
 def test_the_status_names_the_node_that_a_pause_has_waited_for(monkeypatch):
     world = MovingWorld(1, 2)
     world.start()

@@ -1,0 +1,67 @@
+"""A cluster of one rack runs no log until its first change. Its nodes are restored from before that."""
+
+from dataclasses import replace
+
+import pytest
+
+from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.workers.cluster_view import read_stored, write_stored
+from tests.kit import damage
+from tests.kit.nodes import wait_for
+from tests.kit.scenarios.moves import QUICK, change, crash, fill, read, start_waiting, started, wait_stable
+
+pytestmark = pytest.mark.slow
+
+
+def grown(nodes):
+    """Return the nodes, of which the first two have copies from before the change, and the keys."""
+    old = started(nodes, {"dc1": {"r1": 2}}, datastore_persistence="aof_everysec", **QUICK)
+    values = fill(old[1], 60)
+    wait_for(lambda: all(read_stored(damage.data_dir(node)).pinned for node in old))
+    for node in old:
+        node.stop()
+        damage.keep_copy(node)
+        node.start()
+    new = start_waiting(nodes, old[0], [("dc1", "r1")])
+    change(old[0], add=new)
+    return [*old, *new], values
+
+
+def set_aside_at(node):
+    return b"".join(path.read_bytes() for path in damage.data_dir(node).glob("set-aside*"))
+
+
+def test_a_node_saves_the_writes_that_it_takes_before_it_learns_of_the_change(nodes):
+    (first, *others), _ = grown(nodes)
+    for node in first, *others:
+        node.stop()
+    damage.restore_copy(first)
+    first.start()
+    keys = [key for key in (b"late:%d" % number for number in range(40)) if first.call("set", key, "v") == b"OK"]
+    for node in others:
+        node.start()
+    wait_for(lambda: read_stored(damage.data_dir(first)).map and set_aside_at(first), 30)
+    wait_stable(first, 60)
+    missing = [key for key in keys if others[0].call("get", key) != b"v"]
+    assert missing and all(key in set_aside_at(first) for key in missing)
+    wait_for(lambda: first.call("dbsize") == len(first.call("keys", "*")), 30)
+
+
+def test_a_lost_node_leaves_the_log_if_the_others_have_undone_the_change(nodes):
+    (first, lost, new), values = grown(nodes)
+    later = read_stored(damage.data_dir(lost))
+    for node in first, lost, new:
+        crash(node)
+    damage.restore_copy(first)
+    stored = read_stored(damage.data_dir(first))
+    begun = ClusterMap(0, 0, 0, stored.pinned).begun(later.map.nodes, (), 0, later.map.cluster)
+    aborted = begun.recovered([later.id], begun.participants)
+    write_stored(damage.data_dir(first), replace(stored, map=aborted))
+    first.start()
+    lost.start(wait=False)
+    with first.store() as store:
+        own = [key for key in values if store.call("exists", key)]
+    wait_for(lambda: read_stored(damage.data_dir(lost)).map.generation == 0, 30)
+    wait_for(lambda: lost.call("get", own[0]) == values[own[0]], 30)
+    assert read(lost, own) == {key: values[key] for key in own}
+    wait_for(lambda: "set aside" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
