@@ -12,7 +12,6 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -375,9 +374,12 @@ class Mover:
         kept = with_copies(stored, kept) if stored.map is not None else kept
         obstacles = self.pause_obstacles() if before.is_paused and after.pauses > before.pauses else {}
         if after.generation != before.generation:
-            with suppress(OSError):  # its keys then count as foreign, and `health` says what to do
-                if note_missed_switch(self._host, stored, after, me, is_cache=self._limits.is_cache):
+            try:
+                if note_missed_switch(self._host, stored, before.layout, after, me, is_cache=self._limits.is_cache):
                     kept = replace(kept, old_writes=OldWritesStep.COLLECT)
+            except OSError:  # its keys count as foreign then. A node without a log still serves, so it tries again
+                if not before.layout.has_log:
+                    return
         if not self.store.save(kept):
             return
         self.last_pause = next((f"{before.participants[one].address}: {why}" for one, why in obstacles.items()), "")

@@ -152,6 +152,9 @@ class MoveHost(Protocol):
         """Return whether a request that was passed on is still outside the log: on its way there, or without it
         unanswered."""
 
+    def has_own_keys(self) -> bool:
+        """Return whether the node has stored keys without a log, in a datastore that has no other application's."""
+
     def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:

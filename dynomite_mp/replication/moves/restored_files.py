@@ -1,6 +1,6 @@
 """Notices that a node's keys and files are from before a switch, so that its new replicas treat the keys as old.
 
-Keys count as old only if the files show that they are of this cluster. Any other keys stay foreign, and no sync deletes
+Keys count as old only if the node knows that they are of this cluster. Any other keys stay foreign, and no sync deletes
 them.
 """
 
@@ -16,7 +16,7 @@ from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
-from dynomite_mp.replication.moves.cluster_map import ClusterMap, layout_of
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
 from dynomite_mp.replication.moves.missed_switch import SAVES_VALUES
 from dynomite_mp.replication.moves.next_logs import last_clock, missed_ballot
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored
@@ -34,30 +34,33 @@ def doubt_votes(store: MapStore) -> None:
         store.save(replace(store.stored, abstains=True))
 
 
-def note_missed_switch(host: MoveHost, stored: Stored, after: ClusterMap, me: str, *, is_cache: bool) -> bool:
+def note_missed_switch(
+    host: MoveHost, stored: Stored, former: Layout, after: ClusterMap, me: str, *, is_cache: bool
+) -> bool:
     """Record a missed switch. Call this before that later generation of its map is stored. Return whether this node
-    may have acknowledged writes since the switch that are to be saved. Raise OSError."""
+    may have acknowledged writes since the switch that are to be saved. Raise OSError.
+
+    `former` is the layout by which the node has served, with or without a map."""
     before, replicas = stored.map, list(host.log.replicas.values()) if host.log is not None else []
     if before is not None and after.generation < before.generation:
         return _note_undone_switch(host, before.layout.shards_at(stored.id), after.layout.shards_at(me))
-    former = before.layout if before is not None else layout_of(stored.pinned, 0) if stored.pinned else None
-    unlogged = former.shards_at(stored.id) if former is not None and not (former.has_log or replicas) else []
-    is_of_cluster = before is not None or bool(unlogged) or any(map(_has_met_others, replicas))
+    is_unlogged = not (former.has_log or replicas) and host.has_own_keys()
+    is_of_cluster = before is not None or is_unlogged or any(map(_has_met_others, replicas))
     is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
-    has_served = unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
+    has_served = is_unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
     if not (is_of_cluster and has_served):
         return False
     disks = [host.disk(shard.name) for shard in after.layout.shards_at(me)]
     _mark_missed(disks)
     has_missed = not disks or any(disk.load("ballot") == missed_ballot() for disk in disks)
-    was_paused = before is not None and before.is_paused and bool(unlogged or not stored.abstains)
+    was_paused = before is not None and before.is_paused and (is_unlogged or not stored.abstains)
     was_paused &= last_clock(replicas) <= after.switched_us  # it may have learned of that late
     has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in replicas)
     has_no_receiver = not disks or len(after.layout.shards) == 1
-    has_switched = after.switched_us or (former and unlogged and former.members.keys() != after.layout.members.keys())
-    if not (has_missed and has_switched) or (is_cache and (unlogged or has_no_receiver)):
+    has_switched = after.switched_us or (is_unlogged and former.members.keys() != after.layout.members.keys())
+    if not (has_missed and has_switched) or (is_cache and (is_unlogged or has_no_receiver)):
         return False
-    _mark_values(host, unlogged)
+    _mark_values(host, next(iter(former.shards.values()))[:1] if is_unlogged else ())
     return True
 
 

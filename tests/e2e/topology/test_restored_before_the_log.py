@@ -31,11 +31,23 @@ def set_aside_at(node):
     return b"".join(path.read_bytes() for path in damage.data_dir(node).glob("set-aside*"))
 
 
-def test_a_node_saves_the_writes_that_it_takes_before_it_learns_of_the_change(nodes):
+def test_a_replaced_machine_takes_no_write_before_it_has_asked_for_the_map(nodes):
+    (first, second, _), _ = grown(nodes)
+    crash(first)
+    damage.lose_disk(first)
+    first.start(wait=False)
+    wait_for(lambda: first.call("set", "first", "v") == b"OK", 30)
+    assert read_stored(damage.data_dir(first)).map and second.call("get", "first") == b"v"
+    wait_stable(first, 30)
+    assert not set_aside_at(first)
+
+
+@pytest.mark.parametrize("fault", [damage.restore_copy, damage.lose_disk])
+def test_a_node_saves_the_writes_that_it_takes_before_it_learns_of_the_change(nodes, fault):
     (first, *others), _ = grown(nodes)
     for node in first, *others:
         node.stop()
-    damage.restore_copy(first)
+    fault(first)
     first.start()
     keys = [key for key in (b"late:%d" % number for number in range(40)) if first.call("set", key, "v") == b"OK"]
     for node in others:

@@ -50,6 +50,9 @@ class MoveHost:
     def has_requests(self):
         return False
 
+    def has_own_keys(self):
+        return self._machine.stored.map is not None
+
     def keys_in(self, ranges):
         return self._machine.keys_in(Shard("", (), ranges))
 

@@ -17,6 +17,7 @@ from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.node.identity import confirm_move, last_start
 from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
+from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.replication.moves.pinning import to_pin, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.replication.moves.status import alerts_of
@@ -115,6 +116,15 @@ class WorkerMoves:
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
             compares_cluster=obstacle is not None and not is_upgraded,
         )  # fmt: skip
+        self._owns_datastore = not is_new  # else it may have another application's keys
+        if self._keeper is not None:
+            self._keeper.service.has_own_keys = self._has_own_keys
+
+    def _has_own_keys(self) -> bool:
+        """See MoveHost."""
+        stored = self._stored()
+        has_stored = stored.map or stored.pinned or (self._keeper is not None and self._keeper.has_new_writes)
+        return bool(has_stored) and (self._owns_datastore or self._check.has_positions)
 
     @property
     def shares_datastore(self) -> bool:
@@ -189,12 +199,28 @@ class WorkerMoves:
         await self._await_verdict()
         context, stored = self._context, self._stored()
         is_alone = self._views.is_member and len(list(self._views.view.topology.nodes())) == 1
-        if not is_alone or stored.map or stored.pinned or context.boot > 1 or self._obstacle is None:
+        if stored.map or self._obstacle is None:
+            return
+        if self._views.is_member and not has_replicas(self._views.view.topology):
+            await self._await_map(has_peers=not is_alone)
+        if not is_alone or stored.pinned or context.boot > 1:
             return
         await asyncio.sleep(self._began_s + DIALLED_S - time.monotonic())
         end_s = time.monotonic() + (DIALLED_S if context.index else MAP_S)
         while time.monotonic() < end_s and (context.index or context.port.slab.get("dnode_client_connections")):
             if self._stored().map:
+                return
+            await asyncio.sleep(POLL_S)
+
+    async def _await_map(self, *, has_peers: bool) -> None:
+        """Ask the reachable peers for a map, because without a log this node would acknowledge writes at once. Its
+        file may be from before a change. Only the first io worker hears the answers."""
+        if (keeper := self._keeper) is not None and not self._owns_datastore:
+            contents = await keeper.orders.contents()
+            self._owns_datastore = contents is not None and not contents.sample
+        end_s = time.monotonic() + (DIALLED_S if keeper is None else VERDICT_S)
+        while has_peers and time.monotonic() < end_s and not self._stored().map:
+            if keeper is not None and (keeper.has_heard_peer or not self._placement.may_hear_peer):
                 return
             await asyncio.sleep(POLL_S)
 
@@ -362,12 +388,21 @@ class MapKeeper:
             return self._mover.is_confirmed and steady_s > CONFIRMED_S
         return steady_s > ALONE_S
 
+    @property
+    def has_heard_peer(self) -> bool:
+        """Whether a peer has reported on the same version of the map."""
+        return bool(self._mover.reports.keys() - {self._mover.id} or self._mover.outsiders)
+
+    @property
+    def has_new_writes(self) -> bool:
+        return self._slab.total(WRITES) > self._writes
+
     def pin(self) -> None:
         mover, node, store = self._mover, self.service.log, self._mover.store
         if not mover.is_member or self.service.refuses or not self.may_claim:
             return
         has_written = any(one.copy.origins for one in node.replicas.values()) if node is not None else False
-        has_new_writes = self._slab.total(WRITES) > self._writes
+        has_new_writes = self.has_new_writes
         # A start with the wrong data_store or `servers` must not claim the keys, so only a write changes them.
         data_store = ("" if has_new_writes else store.stored.data_store) or self._context.config.data_store.name
         config = self._context.config

@@ -68,6 +68,11 @@ class PlacementWatch:
         return not self.has_tried_peers or any(link.verdict is Verdict.PENDING for link in self._links)
 
     @property
+    def may_hear_peer(self) -> bool:
+        """Whether a peer is connected that speaks this product's protocol, or a first attempt to connect is open."""
+        return self.awaits_verdict or any(link.is_up and link.is_ours for link in self._links)
+
+    @property
     def awaits_peer_databases(self) -> bool:
         """Whether a peer may return with more databases. If one has more already, the keys there may be its own."""
         served = (link.profile.databases.served for link in self._links if link.profile is not None)
