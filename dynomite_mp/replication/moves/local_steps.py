@@ -357,6 +357,8 @@ class LocalSteps:
         if writes is not None and stored.old_writes is OldWritesStep.COLLECT:
             return collect(writes) if self._is_free else None
         is_sent = writes is None or writes.send(self._now_ms, reports)
+        if is_sent and writes is not None and writes.is_beside_others:  # former files would cause a cleanup
+            self._host.remove_files(self.former_shards(cluster_map, stored.id))
         if is_sent and self._store.save(replace(stored, old_writes=OldWritesStep.NONE)):
             if writes is not None and writes.sender.dropped:
                 log.error("%d writes from before this node knew the map could not be merged", writes.sender.dropped)

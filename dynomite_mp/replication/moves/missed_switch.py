@@ -84,6 +84,8 @@ PAGE_BYTES: Final = 128 << 10
 ROWS_AT_ONCE: Final = 100
 SAVES_VALUES: Final = "saves-values"
 """A former shard has a file of this name if it had no log, or if the cluster has undone the switch to it."""
+BESIDE_OTHERS: Final = b"beside others"
+"""The content of that file if some keys may be foreign. The node then changes nothing in its datastore."""
 
 
 class Part(NamedTuple):
@@ -186,6 +188,7 @@ class OldWrites:
         self._datacenter = node.dc if node else ""
         self._former = former
         self._saves_values = any(host.disk(name).load(SAVES_VALUES) for name in former)
+        self.is_beside_others = any(host.disk(name).load(SAVES_VALUES) == BESIDE_OTHERS for name in former)
         has_receiver = node is not None and len(cluster_map.layout.shards) > 1 and not self._saves_values
         self._merges = has_receiver and all(_has_clocks(host.disk(name)) for name in former)
         self._file = host.disk(min(former)).records("unmerged")
@@ -207,7 +210,7 @@ class OldWrites:
         self._file.reset(0)
         for name in () if self._saves_values else self._former:
             yield from self._collect_log(name)
-        if self._has_gap or self._has_merged or self._keys.whole or self._file.last:
+        if (self._has_gap or self._has_merged or self._keys.whole or self._file.last) and not self.is_beside_others:
             yield from self._forget_prepared()
         if self._has_gap and not (self._saves_values and self._is_cache):
             yield from self._set_aside_all()

@@ -360,7 +360,7 @@ class Mover:
                 return  # it is a cluster of its own, which another one has been told to add
         if (after, me) == (before, stored.id):
             return
-        names = "held", "has_leftovers", "hashing", "data_store", "old_writes", "awaits_others"
+        names = "held", "has_leftovers", "hashing", "data_store", "old_writes", "awaits_others", "empty_address"
         kept = Stored(after, me, **{name: getattr(stored, name) for name in names})
         abstains = self._with_doubt(stored).abstains and not self._has_voted and after.generation == before.generation
         kept = replace(kept, abstains=abstains or (after.is_paused and me != stored.id))

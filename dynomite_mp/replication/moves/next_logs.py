@@ -99,6 +99,10 @@ def _log_id(cluster_map: ClusterMap) -> int:
     return 1 << 40 | zlib.crc32(b"%d/%d" % (cluster_map.cluster, cluster_map.next_generation))
 
 
+def current_log_id(cluster_map: ClusterMap) -> int:
+    return _log_id(cluster_map._replace(next_generation=cluster_map.generation))
+
+
 def empty_record(cluster_map: ClusterMap) -> bytes:
     """Return the record to store before the copy. If the datastore loses the first record, its keys are then not of
     unknown origin."""
@@ -128,7 +132,7 @@ def holding_of(cluster_map: ClusterMap, datacenter: str, replica: Replica) -> Ho
     """Return what a replica holds after a switch. Only the first record, and a copy of keys that had it, give a
     position in the logs that the switch has begun."""
     origins, own = replica.copy.origins, RemoteShard(datacenter, replica.shard).place
-    log_id = _log_id(cluster_map._replace(next_generation=cluster_map.generation))
+    log_id = current_log_id(cluster_map)
     positions = remote_origins(origins).items()
     if not any(last and one == origin_of(place_of(one), log_id, {}) for one, last in positions):
         return Holding.OTHER_KEYS
@@ -148,7 +152,7 @@ def switched_ranges(cluster_map: ClusterMap, replica: Replica) -> Ranges | None:
         return None
     if holding_of(cluster_map, datacenter_of(own.members[0]), replica) is Holding.OTHER_KEYS:
         return ()
-    log_id, origins = _log_id(cluster_map._replace(next_generation=cluster_map.generation)), copy.origins
+    log_id, origins = current_log_id(cluster_map), copy.origins
     shards = {RemoteShard(name, one).place: one for name, all_ in layout.shards.items() for one in all_}
     found: list[Ranges] = []
     for place, shard in shards.items():

@@ -38,6 +38,13 @@ class OldWritesStep(IntEnum):
     SEND = 2
 
 
+class UnloggedKeys(IntEnum):
+    NONE = 0
+    OWN = 1
+    BESIDE_OTHERS = 2
+    """The datastore may also have keys of unknown origin."""
+
+
 @dataclass(frozen=True, slots=True)
 class Stored:
     """What a node keeps on its disk. It is synced before another node hears of it."""
@@ -72,6 +79,8 @@ class Stored:
     old_writes: OldWritesStep = OldWritesStep.NONE
     returned: dict[str, Returned] = field(default_factory=dict)
     """The shards that have those keys again, by their full name."""
+    empty_address: str = ""
+    """The address under `servers` at which the datastore was empty when the node first used it."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -94,6 +103,7 @@ class Stored:
                 union((first, last) for first, last in fields.get("given", ())),
                 OldWritesStep(fields.get("old_writes", 0)),
                 {name: _returned(*own) for name, own in dict(fields.get("returned", ())).items()},
+                fields.get("empty_address", ""),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None
@@ -152,8 +162,8 @@ class MoveHost(Protocol):
         """Return whether a request that was passed on is still outside the log: on its way there, or without it
         unanswered."""
 
-    def has_own_keys(self) -> bool:
-        """Return whether the node has stored keys without a log, in a datastore that has no other application's."""
+    def unlogged_keys(self, log_id: int) -> UnloggedKeys:
+        """Return whether the node may have stored keys without a log. `log_id` is in the cluster's positions."""
 
     def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
 

@@ -54,7 +54,7 @@ class DatastoreCheck:
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
-        self.has_positions = False
+        self.log_ids: set[int] = set()  # of the positions in a datastore that is new to this node
         self.is_pending = is_new and context.config.datastore is not None
         if self.is_pending and context.datastore is not None:
             self._task = self._loop.create_task(self._run(context.datastore))
@@ -119,7 +119,7 @@ class DatastoreCheck:
         except (Refused, DatastoreUnreachable, DatastoreTrouble) as problem:
             log.info("the datastore does not show which cluster it belongs to: %s", problem)
             return []
-        self.has_positions = bool(records)
+        self.log_ids = {one.log_id for one in records}
         own = log_ids_in(log_directory(self._context.data_dir))
         names = (one.cluster for one in records if one.log_id and one.log_id not in own)
         return [name.decode(errors="replace") for name in names if name is not None]

@@ -7,15 +7,33 @@ import pytest
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
 from tests.kit import damage
-from tests.kit.nodes import wait_for
+from tests.kit.load.bare_store import BareStore
+from tests.kit.nodes import Resp, wait_for
 from tests.kit.scenarios.moves import QUICK, change, crash, fill, read, start_waiting, started, wait_stable
 
 pytestmark = pytest.mark.slow
 
+CONF = QUICK | {"datastore_persistence": "aof_everysec"}
+
+
+@pytest.fixture
+def stores():
+    with BareStore() as one, BareStore() as other, BareStore() as third:
+        yield one, other, third
+
+
+def servers_of(store):
+    return [f"{store.host}:{store.port}:1"]
+
+
+def call(store, *words):
+    with Resp(store.host, store.port) as client:
+        return client.call(*words)
+
 
 def grown(nodes):
     """Return the nodes, of which the first two have copies from before the change, and the keys."""
-    old = started(nodes, {"dc1": {"r1": 2}}, datastore_persistence="aof_everysec", **QUICK)
+    old = started(nodes, {"dc1": {"r1": 2}}, **CONF)
     values = fill(old[1], 60)
     wait_for(lambda: all(read_stored(damage.data_dir(node)).pinned for node in old))
     for node in old:
@@ -57,6 +75,31 @@ def test_a_node_saves_the_writes_that_it_takes_before_it_learns_of_the_change(no
     missing = [key for key in keys if others[0].call("get", key) != b"v"]
     assert missing and all(key in set_aside_at(first) for key in missing)
     wait_for(lambda: first.call("dbsize") == len(first.call("keys", "*")), 30)
+
+
+@pytest.mark.parametrize("has_other_keys", [False, True])
+def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, has_other_keys):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
+    fill(first, 10)
+    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers_of(stores[1]))
+    change(first, add=[second])
+    for node in first, second:
+        node.stop()
+    damage.lose_disk(first)
+    if has_other_keys:
+        call(stores[2], "set", "other", "v")
+    first.conf["servers"] = servers_of(stores[2])
+    first.write_conf()
+    first.start()
+    assert first.call("set", "late", "v") == b"OK"
+    first.restart()
+    second.start(wait=False)
+    wait_for(lambda: b"late" in set_aside_at(first), 30)
+    if has_other_keys:
+        wait_for(lambda: "not from this cluster" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+        assert call(stores[2], "exists", "other", "late", "filler:0") == 2
+    else:
+        wait_for(lambda: call(stores[2], "mget", "late", "filler:0") == [None, b"value:0"], 30)
 
 
 def test_a_lost_node_leaves_the_log_if_the_others_have_undone_the_change(nodes):

@@ -12,7 +12,7 @@ from dynomite_mp.replication.log.shards import Shard, ShardMap
 from dynomite_mp.replication.moves import planner
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.mover import Mover
-from dynomite_mp.replication.moves.ports import MapStore, Stored
+from dynomite_mp.replication.moves.ports import MapStore, Stored, UnloggedKeys
 
 from . import runs
 from .disk import MemoryDisk
@@ -50,8 +50,8 @@ class MoveHost:
     def has_requests(self):
         return False
 
-    def has_own_keys(self):
-        return self._machine.stored.map is not None
+    def unlogged_keys(self, _log_id):
+        return UnloggedKeys.NONE if self._machine.stored.map is None else UnloggedKeys.OWN
 
     def keys_in(self, ranges):
         return self._machine.keys_in(Shard("", (), ranges))

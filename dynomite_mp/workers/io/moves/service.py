@@ -23,7 +23,7 @@ from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.moves.cluster_map import MapNode
 from dynomite_mp.replication.moves.mover import Mover
-from dynomite_mp.replication.moves.ports import MapStore, Stored
+from dynomite_mp.replication.moves.ports import MapStore, Stored, UnloggedKeys
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
@@ -79,7 +79,7 @@ class MoveService:
         self._refusal = NO_MEMBER
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys. It then moves and deletes none either."""
-        self.has_own_keys: Callable[[], bool] = lambda: False
+        self.unlogged_keys: Callable[[int], UnloggedKeys] = lambda _log_id: UnloggedKeys.NONE
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []

@@ -19,7 +19,7 @@ from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.replication.moves.pinning import to_pin, would_hide_keys
-from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.ports import Stored, UnloggedKeys
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
@@ -116,15 +116,27 @@ class WorkerMoves:
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
             compares_cluster=obstacle is not None and not is_upgraded,
         )  # fmt: skip
-        self._owns_datastore = not is_new  # else it may have another application's keys
+        self._has_new_datastore = is_new
+        self._wrote_before_log: bool | None = None  # None until the node has replicas
         if self._keeper is not None:
-            self._keeper.service.has_own_keys = self._has_own_keys
+            self._keeper.service.unlogged_keys = self._unlogged_keys
 
-    def _has_own_keys(self) -> bool:
-        """See MoveHost."""
-        stored = self._stored()
-        has_stored = stored.map or stored.pinned or (self._keeper is not None and self._keeper.has_new_writes)
-        return bool(has_stored) and (self._owns_datastore or self._check.has_positions)
+    def _unlogged_keys(self, log_id: int) -> UnloggedKeys:
+        """See MoveHost. All keys are the cluster's if the datastore began empty, has the cluster's positions, or has
+        been this node's under a map."""
+        context, stored = self._context, self._stored()
+        may_have_written = context.node_boot > 1 or context.boot > 1 or self._has_new_writes
+        if self._wrote_before_log is not None:
+            may_have_written = self._wrote_before_log
+        if not (may_have_written and self._views.is_member):
+            return UnloggedKeys.NONE
+        began_empty = datastore_address_of(context.config) in ("", stored.empty_address)
+        is_own = began_empty or log_id in self._check.log_ids or (stored.map and not self._has_new_datastore)
+        return UnloggedKeys.OWN if is_own else UnloggedKeys.BESIDE_OTHERS
+
+    @property
+    def _has_new_writes(self) -> bool:
+        return self._keeper is not None and self._keeper.has_new_writes
 
     @property
     def shares_datastore(self) -> bool:
@@ -144,6 +156,8 @@ class WorkerMoves:
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         links = list(links)
+        if self._wrote_before_log is None and has_replicas(topology):
+            self._wrote_before_log = self._has_new_writes
         if self._keeper is not None:
             self._keeper.swap(topology, links)
         SECURITY.awaits_gossip = self._views.awaits_gossip
@@ -215,9 +229,8 @@ class WorkerMoves:
     async def _await_map(self, *, has_peers: bool) -> None:
         """Ask the reachable peers for a map, because without a log this node would acknowledge writes at once. Its
         file may be from before a change. Only the first io worker hears the answers."""
-        if (keeper := self._keeper) is not None and not self._owns_datastore:
-            contents = await keeper.orders.contents()
-            self._owns_datastore = contents is not None and not contents.sample
+        if (keeper := self._keeper) is not None and self._has_new_datastore and self._check.has_asked.is_set():
+            await keeper.note_if_empty()
         end_s = time.monotonic() + (DIALLED_S if keeper is None else VERDICT_S)
         while has_peers and time.monotonic() < end_s and not self._stored().map:
             if keeper is not None and (keeper.has_heard_peer or not self._placement.may_hear_peer):
@@ -420,6 +433,11 @@ class MapKeeper:
             nodes = mover.map.nodes  # without the log, a peer may be of a release that sends no reports
             pinned = nodes if node is None else to_pin(nodes, stored.pinned, (mover.id, *mover.reports))
             store.save(replace(stored, pinned=pinned, id=mover.id))
+
+    async def note_if_empty(self) -> None:
+        if (address := datastore_address_of(self._context.config)) and (contents := await self.orders.contents()):
+            store = self._mover.store
+            store.save(replace(store.stored, empty_address="" if contents.sample else address))
 
     async def _search_local_key(self) -> None:
         """Keys with an empty hash tag have just got owners. Look for one that this node has, and does not own."""
