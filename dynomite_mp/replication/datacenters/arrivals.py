@@ -282,7 +282,7 @@ class Arrivals:
         verdict = self._judge(page, key, theirs, window)
         if is_written or not (verdict.repeats and may_keep):
             return verdict
-        is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats)
+        is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
         return verdict if is_exact else verdict._replace(takes=False, repeats=())
 
     def _has_missed_renewal(

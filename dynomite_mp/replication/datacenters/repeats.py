@@ -4,8 +4,19 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, Datastore, TimedWrite
-from dynomite_mp.protocol.log.entries import DEADLINE, EXPECT, KIND, MODIFY, OVERWRITE, REPLAY, Write, remembered
+from dynomite_mp.protocol.log.entries import (
+    CHECKPOINT,
+    DEADLINE,
+    EXPECT,
+    KIND,
+    MODIFY,
+    OVERWRITE,
+    REPLAY,
+    Write,
+    remembered,
+)
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
 OVERWRITTEN: Final = "overwrite"
@@ -31,9 +42,14 @@ def standing(
     return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
 
 
-def are_exact(datastore: Datastore, value: Sequence[Write], window: KeyWindow, items: Sequence[Item]) -> bool:
+def are_exact(
+    datastore: Datastore, value: Sequence[Write], window: KeyWindow, items: Sequence[Item], seen: Seen
+) -> bool:
     """Return whether these writes give the same result again, if the value is the one that they have found. A deadline
-    may have passed between them, and a missing value may have had one."""
+    may have passed between them, and a missing value may have had one. A checkpoint that the value's vector `seen` is
+    missing stands for writes that no entry has."""
+    if any(item.write[KIND] == CHECKPOINT and item.number > seen.get(item.origin, 0) for item in window.items):
+        return False
     conflicts, writes = datastore.conflicts(), [item.write for item in items]
     if any(map(conflicts.is_removal, value)) or any(write[DEADLINE] > 0 for write in (*value, *writes)):
         return False

@@ -38,6 +38,7 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.replication.copy import Copier, Goal, Source
 from dynomite_mp.replication.datacenters.backlog import first_unnamed
+from dynomite_mp.replication.datacenters.origins import MISSED_SWITCH
 from dynomite_mp.replication.log import expired_keys
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis, diagnose
 from dynomite_mp.replication.log.dirty_winner import InterimLeader, better_holder, misses_values, set_aside_spoiled
@@ -704,6 +705,14 @@ class Replica(Jobs):
         yield from self.copy.datastore.check()
         yield from self.copy.save()
 
+    @property
+    def _has_only_prepared_id(self) -> bool:
+        """Whether its log's id is only from a move's record, and it has missed the switch. The other replicas may have
+        lost that id, and have begun the log under another."""
+        copy = self.copy
+        is_unused = not copy.log.last and copy.ballot.floor == MISSED_SWITCH and copy.remains is Remains.PART
+        return is_unused and self._is_open and self._job is None
+
     def _meet_other_log(self) -> None:
         """Handle another log that a majority has started for this shard. Only an empty replica can join it."""
         peers, copy = self._env.peers, self.copy
@@ -712,6 +721,11 @@ class Replica(Jobs):
             one and one.role is Role.LEADER and copy.ballot.log_id and one.log_id not in (0, copy.ballot.log_id)
             for one in statuses
         )
+        other_id = max((one.log_id for one in statuses if one and one.logged > START), default=0)
+        if other_id not in (0, copy.ballot.log_id) and self._has_only_prepared_id:
+            copy.promise(log_id=other_id)
+            self._tasks.append(copy.save())
+            is_led = False
         if is_led and self._is_open and self._job is None and copy.contents is Contents.LOST and not copy.remains:
             self._set_role(None)
             copy.forget()

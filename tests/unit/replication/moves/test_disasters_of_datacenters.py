@@ -29,6 +29,8 @@ SEEDS = {
     "all voters are restored to the pause while the new node is away": 3063,
     "an empty leader is elected before it hears the source of its fill": 4739,
     "two empty datacenters wait for each other, and one has a partly synced follower": 2169,
+    "only a checkpoint has a write, and a copy of all keys meets a later one": 4148,
+    "a restored replica has the prepared id of a log that has begun under another": 4686,
 }
 
 
