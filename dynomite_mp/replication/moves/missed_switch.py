@@ -85,7 +85,7 @@ ROWS_AT_ONCE: Final = 100
 SAVES_VALUES: Final = "saves-values"
 """A former shard has a file of this name if it had no log, or if the cluster has undone the switch to it."""
 BESIDE_OTHERS: Final = b"beside others"
-"""The content of that file if some keys may be foreign. The node then changes nothing in its datastore."""
+"""The content of that file if some keys may be foreign. The node then deletes none of them."""
 
 
 class Part(NamedTuple):
@@ -210,7 +210,7 @@ class OldWrites:
         self._file.reset(0)
         for name in () if self._saves_values else self._former:
             yield from self._collect_log(name)
-        if (self._has_gap or self._has_merged or self._keys.whole or self._file.last) and not self.is_beside_others:
+        if self._has_gap or self._has_merged or self._keys.whole or self._file.last:
             yield from self._forget_prepared()
         if self._has_gap and not (self._saves_values and self._is_cache):
             yield from self._set_aside_all()
@@ -273,7 +273,7 @@ class OldWrites:
 
     def _forget_prepared(self) -> Job[None]:
         """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
-        its keys have changed since. After an undone switch, that holds for every position of the present shards."""
+        its keys have changed since. With SAVES_VALUES, that holds for every position of the present shards."""
         records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
         names = (shard.name for shard in self._map.layout.shards.get(self._datacenter, ()))
         if prepared := [name for name in names if (own := records.get(name)) and (own.seq == 1 or self._saves_values)]:

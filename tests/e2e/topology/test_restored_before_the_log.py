@@ -102,6 +102,22 @@ def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, h
         wait_for(lambda: call(stores[2], "mget", "late", "filler:0") == [None, b"value:0"], 30)
 
 
+def test_no_replica_continues_from_a_position_that_it_has_written_behind(nodes, stores):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
+    fill(first, 10)
+    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers_of(stores[1]))
+    change(first, add=[second])
+    for node in first, second:
+        node.stop()
+    damage.lose_disk(first)
+    first.start()
+    assert first.call("set", "late", "v") == b"OK"
+    first.restart()
+    second.start(wait=False)
+    wait_for(lambda: "not from this cluster" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+    assert b"late" in set_aside_at(first)
+
+
 def test_a_lost_node_leaves_the_log_if_the_others_have_undone_the_change(nodes):
     (first, lost, new), values = grown(nodes)
     later = read_stored(damage.data_dir(lost))

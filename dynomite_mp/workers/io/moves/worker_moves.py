@@ -116,7 +116,7 @@ class WorkerMoves:
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
             compares_cluster=obstacle is not None and not is_upgraded,
         )  # fmt: skip
-        self._has_new_datastore = is_new
+        self._has_new_datastore, self._has_topology = is_new, False
         self._wrote_before_log: bool | None = None  # None until the node has replicas
         if self._keeper is not None:
             self._keeper.service.unlogged_keys = self._unlogged_keys
@@ -125,9 +125,7 @@ class WorkerMoves:
         """See MoveHost. All keys are the cluster's if the datastore began empty, has the cluster's positions, or has
         been this node's under a map."""
         context, stored = self._context, self._stored()
-        may_have_written = context.node_boot > 1 or context.boot > 1 or self._has_new_writes
-        if self._wrote_before_log is not None:
-            may_have_written = self._wrote_before_log
+        may_have_written = self._may_have_written if self._wrote_before_log is None else self._wrote_before_log
         if not (may_have_written and self._views.is_member):
             return UnloggedKeys.NONE
         began_empty = datastore_address_of(context.config) in ("", stored.empty_address)
@@ -135,8 +133,9 @@ class WorkerMoves:
         return UnloggedKeys.OWN if is_own else UnloggedKeys.BESIDE_OTHERS
 
     @property
-    def _has_new_writes(self) -> bool:
-        return self._keeper is not None and self._keeper.has_new_writes
+    def _may_have_written(self) -> bool:
+        has_restarted = self._context.node_boot > 1 or self._context.boot > 1
+        return has_restarted or (self._keeper is not None and self._keeper.has_new_writes)
 
     @property
     def shares_datastore(self) -> bool:
@@ -157,7 +156,8 @@ class WorkerMoves:
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         links = list(links)
         if self._wrote_before_log is None and has_replicas(topology):
-            self._wrote_before_log = self._has_new_writes
+            self._wrote_before_log = self._has_topology and self._may_have_written
+        self._has_topology = True
         if self._keeper is not None:
             self._keeper.swap(topology, links)
         SECURITY.awaits_gossip = self._views.awaits_gossip
